@@ -6,9 +6,7 @@ pub mod random;
 pub mod simulated;
 pub mod workers;
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
@@ -88,7 +86,8 @@ pub fn wall_clock_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// CLOCK_BOOTTIME.
+/// The time since the machine booted. Unlike `Instant`, it also counts while the machine is
+/// suspended.
 pub fn boot_time() -> Duration {
     #[cfg(any(test, feature = "testing"))]
     if let Some(now) = simulated::now() {

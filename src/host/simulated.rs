@@ -5,9 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,7 +16,11 @@ use tokio::time::Instant;
 /// The wall clock at the start of a simulation, in the year 2027.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
-/// Takes a new connection to a port, and returns the end of the caller.
+/// The bytes that a connection buffers in each direction.
+const PIPE_BYTES: usize = 1 << 20;
+
+/// Stands between a caller and a port, and can delay or cut the connection. Gets the port and the
+/// caller's end of a new connection, and returns the stream that the caller uses in its place.
 type Network = fn(u16, DuplexStream) -> DuplexStream;
 
 struct Machine {
@@ -61,16 +63,20 @@ pub fn set_network(network: Network) {
     with_machine(|machine| machine.network = network);
 }
 
-/// All hosts share the ports.
+/// Connects to a port. Host names do not matter, because all simulated hosts share the ports.
 pub fn connect(port: u16) -> io::Result<DuplexStream> {
-    let (ours, theirs) = tokio::io::duplex(1 << 20);
+    let (client_end, server_end) = tokio::io::duplex(PIPE_BYTES);
     let listener = with_machine(|machine| machine.ports.get(&port).cloned());
-    match listener.map(|listener| listener.try_send(theirs)) {
-        Some(Ok(())) => Ok(with_machine(|machine| machine.network)(port, ours)),
-        Some(Err(_)) | None => Err(io::ErrorKind::ConnectionRefused.into()),
+    let is_accepted = listener.is_some_and(|listener| listener.try_send(server_end).is_ok());
+    if !is_accepted {
+        return Err(io::ErrorKind::ConnectionRefused.into());
     }
+
+    let network = with_machine(|machine| machine.network);
+    Ok(network(port, client_end))
 }
 
+/// An open port of the simulated machine.
 #[derive(Debug)]
 pub struct Listener {
     address: SocketAddr,
@@ -81,10 +87,11 @@ impl Listener {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let (sender, connections) = mpsc::channel(128);
         with_machine(|machine| {
-            let known = machine.ports.get(&address.port());
-            if known.is_some_and(|known| !known.is_closed()) {
+            let bound = machine.ports.get(&address.port());
+            if bound.is_some_and(|bound| !bound.is_closed()) {
                 return Err(io::ErrorKind::AddrInUse.into());
             }
+
             machine.ports.insert(address.port(), sender);
             Ok(Self {
                 address,
@@ -102,6 +109,7 @@ impl Listener {
     }
 }
 
+/// A standard stream whose text is captured.
 #[derive(Clone, Copy)]
 pub enum Output {
     Stdout,

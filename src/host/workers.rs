@@ -1,4 +1,4 @@
-//! The threads for work that takes a core for long, so that no task waits for it. All mirrors of
+//! The threads for long computations, so that these block no task of the runtime. All mirrors of
 //! the process share them. Must not know the jobs.
 
 use std::num::NonZero;
@@ -18,8 +18,8 @@ pub enum Pool {
     Backlog,
 }
 
-/// The number of workers in a pool: the cores that the process may use. A seed must give the same
-/// simulation on every machine.
+/// The number of workers in a pool: the cores that the process may use. A simulation has a fixed
+/// number, because a seed must give the same run on every machine.
 pub fn count() -> usize {
     static CORES: LazyLock<usize> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
@@ -34,22 +34,25 @@ pub async fn run<T: Send + 'static>(
 ) -> Option<(T, Duration)> {
     static CURRENT: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
     static BACKLOG: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
+
     // Another thread would change the order of a simulation's events.
     if is_simulated() {
         return Some((job(), Duration::ZERO));
     }
-    let workers: &'static Semaphore = match pool {
+
+    let free_workers: &'static Semaphore = match pool {
         Pool::Current => &CURRENT,
         Pool::Backlog => &BACKLOG,
     };
-    let worker = workers.acquire().await.ok()?;
-    let ended = tokio::task::spawn_blocking(move || {
-        let begun = cpu_time();
+    let permit = free_workers.acquire().await.ok()?;
+
+    let task = tokio::task::spawn_blocking(move || {
+        let cpu_time_before = cpu_time();
         let result = job();
-        drop(worker);
-        (result, cpu_time().saturating_sub(begun))
+        drop(permit);
+        (result, cpu_time().saturating_sub(cpu_time_before))
     });
-    ended.await.ok()
+    task.await.ok()
 }
 
 /// The CPU time of this thread.

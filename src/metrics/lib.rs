@@ -13,9 +13,10 @@ use prometheus::{
 };
 use truemirror_domain::state_topic::state::PartitionState;
 
+use self::partition::PartitionMetric;
 pub use self::partition::{PartitionMetrics, PartitionNumbers, Value};
 
-const PARTITION: [&str; 3] = ["mirror", "topic", "partition"];
+const PARTITION_LABELS: [&str; 3] = ["mirror", "topic", "partition"];
 
 /// The outcome of a write to the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -41,69 +42,70 @@ impl StateWrite {
 }
 
 /// The metrics that every partition has.
-const OF_PARTITIONS: &[partition::Row] = &[
-    (
-        "truemirror_partition_state",
-        "State of the partition as a number of KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 FAILED.",
-        |metrics| Some(&metrics.state),
-    ),
-    (
-        "truemirror_lag_records",
-        "Offsets that the copy is behind: from the destination's high watermark to the source's \
-         last stable offset.",
-        |metrics| Some(&metrics.lag_records),
-    ),
-    (
-        "truemirror_undecided_records",
-        "Offsets that open transactions of the source hold back.",
-        |metrics| Some(&metrics.undecided_records),
-    ),
-    (
-        "truemirror_lag_seconds",
-        "Seconds the copy is behind; 0 while source and copy are equal.",
-        |metrics| Some(&metrics.lag_seconds),
-    ),
-    (
-        "truemirror_records_mirrored_total",
-        "Records appended to the destination and acknowledged.",
-        |metrics| Some(&metrics.records_mirrored),
-    ),
-    (
-        "truemirror_bytes_mirrored_total",
-        "Compressed bytes of record batches appended to the destination and acknowledged.",
-        |metrics| Some(&metrics.bytes_mirrored),
-    ),
-    (
-        "truemirror_batches_mirrored_total",
-        "Record batches appended to the destination and acknowledged.",
-        |metrics| Some(&metrics.batches_mirrored),
-    ),
-    (
-        "truemirror_corrupt_batches_total",
-        "Damaged batches from the source. truemirror did not append them.",
-        |metrics| Some(&metrics.corrupt_batches),
-    ),
-    (
-        "truemirror_offsets_filled_total",
-        "Offsets filled because consumers of the source see no record there.",
-        |metrics| Some(&metrics.offsets_filled),
-    ),
-    (
-        "truemirror_gap_offsets_total",
-        "Offsets that the source removed before the copy.",
-        |metrics| Some(&metrics.gap_offsets),
-    ),
-    (
-        "truemirror_verified_offset",
-        "The newest records below this offset are equal on both clusters; absent before the first \
-         comparison.",
-        |metrics| Some(&metrics.if_verified()?.verified_offset),
-    ),
-    (
-        "truemirror_verified_timestamp_seconds",
-        "Time of the last comparison with an equal result, in seconds since 1970.",
-        |metrics| Some(&metrics.if_verified()?.verified_timestamp_seconds),
-    ),
+const OF_PARTITIONS: &[PartitionMetric] = &[
+    PartitionMetric {
+        name: "truemirror_partition_state",
+        help: "State of the partition as a number of KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 \
+               FAILED.",
+        value_of: |numbers| Some(&numbers.state),
+    },
+    PartitionMetric {
+        name: "truemirror_lag_records",
+        help: "Offsets that the copy is behind: from the destination's high watermark to the \
+               source's last stable offset.",
+        value_of: |numbers| Some(&numbers.lag_records),
+    },
+    PartitionMetric {
+        name: "truemirror_undecided_records",
+        help: "Offsets that open transactions of the source hold back.",
+        value_of: |numbers| Some(&numbers.undecided_records),
+    },
+    PartitionMetric {
+        name: "truemirror_lag_seconds",
+        help: "Seconds the copy is behind; 0 while source and copy are equal.",
+        value_of: |numbers| Some(&numbers.lag_seconds),
+    },
+    PartitionMetric {
+        name: "truemirror_records_mirrored_total",
+        help: "Records appended to the destination and acknowledged.",
+        value_of: |numbers| Some(&numbers.records_mirrored),
+    },
+    PartitionMetric {
+        name: "truemirror_bytes_mirrored_total",
+        help: "Compressed bytes of record batches appended to the destination and acknowledged.",
+        value_of: |numbers| Some(&numbers.bytes_mirrored),
+    },
+    PartitionMetric {
+        name: "truemirror_batches_mirrored_total",
+        help: "Record batches appended to the destination and acknowledged.",
+        value_of: |numbers| Some(&numbers.batches_mirrored),
+    },
+    PartitionMetric {
+        name: "truemirror_corrupt_batches_total",
+        help: "Damaged batches from the source. truemirror did not append them.",
+        value_of: |numbers| Some(&numbers.corrupt_batches),
+    },
+    PartitionMetric {
+        name: "truemirror_offsets_filled_total",
+        help: "Offsets filled because consumers of the source see no record there.",
+        value_of: |numbers| Some(&numbers.offsets_filled),
+    },
+    PartitionMetric {
+        name: "truemirror_gap_offsets_total",
+        help: "Offsets that the source removed before the copy.",
+        value_of: |numbers| Some(&numbers.gap_offsets),
+    },
+    PartitionMetric {
+        name: "truemirror_verified_offset",
+        help: "The newest records below this offset are equal on both clusters; absent before the \
+               first comparison.",
+        value_of: |numbers| Some(&numbers.if_verified()?.verified_offset),
+    },
+    PartitionMetric {
+        name: "truemirror_verified_timestamp_seconds",
+        help: "Time of the last comparison with an equal result, in seconds since 1970.",
+        value_of: |numbers| Some(&numbers.if_verified()?.verified_timestamp_seconds),
+    },
 ];
 
 table::table! {
@@ -161,14 +163,14 @@ table::table! {
         name: "truemirror_open_transaction_seconds",
         help: "Seconds for which an open transaction of the source has blocked the partition; \
                absent without such a transaction.",
-        labels: &PARTITION,
+        labels: &PARTITION_LABELS,
     }
 
     pub uncertain: IntGaugeVec {
         name: "truemirror_uncertain",
         help: "1 if the copy of a compacted topic may have missed deletions, because it lagged \
                for longer than delete.retention.ms.",
-        labels: &PARTITION,
+        labels: &PARTITION_LABELS,
     }
 
     pub append_requests: IntCounter {

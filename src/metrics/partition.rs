@@ -5,9 +5,7 @@
 //! partition has its labels once.
 
 use std::collections::BTreeMap;
-use std::fmt::{
-    Display, Write, {self},
-};
+use std::fmt::{self, Display, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
@@ -16,13 +14,24 @@ use truemirror_domain::types::TopicPartition;
 
 use super::{Metrics, OF_PARTITIONS};
 
-/// The name and the help of a metric, and its value for a partition. A name that ends with `_total`
-/// is a counter.
-pub(super) type Row = (
-    &'static str,
-    &'static str,
-    fn(&PartitionNumbers) -> Option<&dyn Display>,
-);
+/// A metric that every partition has.
+pub(super) struct PartitionMetric {
+    /// A name that ends with `_total` is that of a counter.
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+    /// `None` if the partition has no such series yet.
+    pub(super) value_of: fn(&PartitionNumbers) -> Option<&dyn Display>,
+}
+
+impl PartitionMetric {
+    fn kind(&self) -> &'static str {
+        if self.name.ends_with("_total") {
+            "counter"
+        } else {
+            "gauge"
+        }
+    }
+}
 
 /// The value of a series.
 #[derive(Debug)]
@@ -64,6 +73,7 @@ pub type PartitionMetrics = Arc<PartitionNumbers>;
 #[derive(Debug, Default)]
 #[expect(missing_docs, reason = "the table of the metrics has the help")]
 pub struct PartitionNumbers {
+    /// The labels of all series of the partition, in the text format.
     labels: String,
     pub(super) state: Value<AtomicI64>,
     pub lag_records: Value<AtomicI64>,
@@ -80,7 +90,7 @@ pub struct PartitionNumbers {
 }
 
 impl PartitionNumbers {
-    /// Sets the number of `state`.
+    /// Sets the state, as its number in KIP-1279.
     pub fn set_state(&self, state: PartitionState) {
         self.state.set(i64::from(state.number()));
     }
@@ -91,11 +101,13 @@ impl PartitionNumbers {
         self.verified_timestamp_seconds.set(seconds);
     }
 
+    /// `None` before the first comparison.
     pub(super) fn if_verified(&self) -> Option<&Self> {
         (self.verified_timestamp_seconds.get() > 0).then_some(self)
     }
 }
 
+/// The key has the name of the mirror.
 type ByMirror = BTreeMap<(String, TopicPartition), PartitionMetrics>;
 
 /// The series of all partitions.
@@ -114,19 +126,23 @@ impl Table {
     /// Writes all series in the text format of Prometheus.
     pub(super) fn write(&self, text: &mut String) -> fmt::Result {
         let partitions: Vec<_> = self.lock().values().cloned().collect();
-        for (name, help, value) in OF_PARTITIONS {
-            let series = partitions
+
+        for metric in OF_PARTITIONS {
+            let PartitionMetric {
+                name,
+                help,
+                value_of,
+            } = metric;
+            let mut series = partitions
                 .iter()
-                .filter_map(|one| Some((&one.labels, value(one)?)));
-            for (place, (labels, value)) in series.enumerate() {
-                if place == 0 {
-                    let kind = if name.ends_with("_total") {
-                        "counter"
-                    } else {
-                        "gauge"
-                    };
-                    writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
-                }
+                .filter_map(|numbers| Some((&numbers.labels, value_of(numbers)?)))
+                .peekable();
+
+            if series.peek().is_some() {
+                let kind = metric.kind();
+                writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+            }
+            for (labels, value) in series {
                 writeln!(text, "{name}{labels} {value}")?;
             }
         }
@@ -145,6 +161,7 @@ impl Metrics {
     /// The series of a partition. The first call creates them.
     pub fn partition(&self, mirror: &str, partition: &TopicPartition) -> PartitionMetrics {
         let key = (mirror.to_owned(), partition.clone());
+
         let mirror = escaped(mirror);
         let index = partition.partition;
         let topic = escaped(&partition.topic);
@@ -152,6 +169,7 @@ impl Metrics {
             labels: format!(r#"{{mirror="{mirror}",partition="{index}",topic="{topic}"}}"#),
             ..PartitionNumbers::default()
         });
+
         Arc::clone(self.of_partitions.lock().entry(key).or_insert(numbers))
     }
 
@@ -161,6 +179,7 @@ impl Metrics {
             .lock()
             .remove(&(mirror.to_owned(), partition.clone()));
         self.no_open_transaction(mirror, partition);
+
         let labels = [mirror, &partition.topic, &partition.partition.to_string()];
         // A missing series is harmless.
         self.uncertain.remove_label_values(&labels).ok();

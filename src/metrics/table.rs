@@ -1,4 +1,5 @@
-//! Makes a struct and its registration of a table of metrics. Must not know any metric.
+//! The macro that turns a table of metrics into the struct `Metrics` and its registration. Must not
+//! know any metric.
 
 use std::collections::HashMap;
 
@@ -11,8 +12,8 @@ use prometheus::{Opts, Registry, Result};
 /// Each row has a field, its type, and the name, help and labels of the metric.
 macro_rules! table {
     ($(
-        $(#[$hidden:meta])?
-        $visible:vis $field:ident: $kind:ty {
+        $(#[$attribute:meta])?
+        $visibility:vis $field:ident: $kind:ty {
             name: $name:literal,
             help: $help:literal,
             labels: $labels:expr,
@@ -23,7 +24,7 @@ macro_rules! table {
         pub struct Metrics {
             registry: prometheus::Registry,
             of_partitions: partition::Table,
-            $(#[doc = concat!("`", $name, "`")] $(#[$hidden])? $visible $field: $kind,)*
+            $(#[doc = concat!("`", $name, "`")] $(#[$attribute])? $visibility $field: $kind,)*
         }
 
         impl Metrics {
@@ -39,21 +40,22 @@ macro_rules! table {
             /// Removes all series of a mirror. If the mirror starts again, its counters begin at 0.
             pub fn remove_mirror(&self, mirror: &str) {
                 self.of_partitions.remove_mirror(mirror);
-                $(table::Kind::remove_mirror(&self.$field, mirror);)*
+                $(table::MetricType::remove_mirror(&self.$field, mirror);)*
             }
         }
     };
 }
 pub(super) use table;
 
-/// A type of metric.
-pub(super) trait Kind: Collector + Clone + 'static {
+/// The operations that the table needs of each type of metric.
+pub(super) trait MetricType: Collector + Clone + 'static {
     fn make(opts: Opts, labels: &[&str]) -> Result<Self>;
 
+    /// Removes the series with this value of the label `mirror`.
     fn remove_mirror(&self, _mirror: &str) {}
 }
 
-pub(super) fn register<K: Kind>(
+pub(super) fn register<K: MetricType>(
     registry: &Registry,
     name: &str,
     help: &str,
@@ -64,19 +66,19 @@ pub(super) fn register<K: Kind>(
     Ok(metric)
 }
 
-impl<P: Atomic + 'static> Kind for GenericGauge<P> {
+impl<P: Atomic + 'static> MetricType for GenericGauge<P> {
     fn make(opts: Opts, _labels: &[&str]) -> Result<Self> {
         Self::with_opts(opts)
     }
 }
 
-impl<P: Atomic + 'static> Kind for GenericCounter<P> {
+impl<P: Atomic + 'static> MetricType for GenericCounter<P> {
     fn make(opts: Opts, _labels: &[&str]) -> Result<Self> {
         Self::with_opts(opts)
     }
 }
 
-impl<P: Atomic + 'static> Kind for GenericGaugeVec<P> {
+impl<P: Atomic + 'static> MetricType for GenericGaugeVec<P> {
     fn make(opts: Opts, labels: &[&str]) -> Result<Self> {
         Self::new(opts, labels)
     }
@@ -86,7 +88,7 @@ impl<P: Atomic + 'static> Kind for GenericGaugeVec<P> {
     }
 }
 
-impl<P: Atomic + 'static> Kind for GenericCounterVec<P> {
+impl<P: Atomic + 'static> MetricType for GenericCounterVec<P> {
     fn make(opts: Opts, labels: &[&str]) -> Result<Self> {
         Self::new(opts, labels)
     }

@@ -36,7 +36,7 @@ impl StateWriter {
         self.due.insert(key);
     }
 
-    /// Sends the queued writes. Without the lease they wait on.
+    /// Sends the queued writes. They stay queued while this process lacks the lease.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -50,7 +50,7 @@ impl StateWriter {
         // Read before the ownership is checked, so that the coordinator refuses the writes if the
         // partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
-        let mut sent = Vec::new();
+        let mut sent_writes = Vec::new();
         let mut writes = Vec::new();
         self.due.retain(|key| {
             let partition = partitions.get_mut(*key);
@@ -62,7 +62,7 @@ impl StateWriter {
             let must_wait =
                 writes.len() >= WRITES_TOGETHER || !cx.ownership.holds(partition.name());
             if !must_wait && let Some(write) = partition.recorded_mut().begin_write() {
-                sent.push((*key, write.clone()));
+                sent_writes.push((*key, write.clone()));
                 writes.push((partition.state_key(cx), write));
             }
             must_wait
@@ -75,7 +75,7 @@ impl StateWriter {
         let mirror = Arc::clone(&cx.name);
         effects.send(async move {
             let responses = states.write_as(Some(generation), &mirror, writes).await;
-            let written = sent
+            let written = sent_writes
                 .into_iter()
                 .zip(responses)
                 .map(|((key, write), response)| Written {
@@ -87,6 +87,7 @@ impl StateWriter {
         });
     }
 
+    /// Takes the coordinator's response to a write.
     pub(crate) fn written(
         &mut self,
         partition: &mut Partition,
@@ -98,6 +99,7 @@ impl StateWriter {
         match response {
             Ok(Ok(state_epoch)) => {
                 partition.recorded_mut().accepted(&write, state_epoch);
+
                 // The retry of a bulk fill continues the work of an earlier owner, whose requests
                 // may still arrive.
                 if write.state == Some(PartitionState::LogTruncation)
@@ -105,6 +107,7 @@ impl StateWriter {
                 {
                     *partition.late_requests_mut() = LateRequests::of_first_owner();
                 }
+
                 self.wake(partition.key());
                 partition.on(Event::Written, cx, effects);
             }
@@ -116,7 +119,7 @@ impl StateWriter {
                     "state not written, reading it again"
                 );
                 partition.recorded_mut().refused(&write);
-                read(partition, None, cx, effects);
+                request_state(partition, None, cx, effects);
             }
             Err(unavailable) => {
                 debug!(
@@ -140,7 +143,7 @@ impl StateWriter {
         effects: &mut Effects,
     ) {
         let Ok(state) = state else {
-            return read(partition, Some(RETRY_PAUSE), cx, effects);
+            return request_state(partition, Some(RETRY_PAUSE), cx, effects);
         };
 
         partition.recorded_mut().read(state.unwrap_or_default());
@@ -150,17 +153,23 @@ impl StateWriter {
     }
 }
 
-fn read(partition: &Partition, pause: Option<Duration>, cx: &Context, effects: &mut Effects) {
+/// Asks the coordinator for the partition's state, after the `pause`.
+fn request_state(
+    partition: &Partition,
+    pause: Option<Duration>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
     let states = cx.parts.states.clone();
     let key = partition.key();
-    let name = partition.state_key(cx);
+    let state_key = partition.state_key(cx);
     effects.send(async move {
         if let Some(pause) = pause {
             sleep(pause).await;
         }
 
-        let mirror = Arc::clone(&name.mirror);
-        let response = states.read(&mirror, vec![name]).await.pop();
+        let mirror = Arc::clone(&state_key.mirror);
+        let response = states.read(&mirror, vec![state_key]).await.pop();
         let response = response.unwrap_or(Err(Unavailable::NoCoordinator));
         Response::StateRead(key, response.map(|(state, _)| state))
     });

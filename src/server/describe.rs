@@ -22,10 +22,14 @@ use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
 
+/// The reason of each partition of a recorded topic that the configuration does not select.
 const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the \
                           copy stays read-only; select it again, or stop it";
 
+/// The reason of a topic that a stop has added.
 const ADDING: &str = "the stop first copies this new topic of the source";
+
+type PartitionsByTopic = BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>>;
 
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
@@ -52,8 +56,8 @@ impl MirrorService {
         let mut mirrors = Vec::new();
         for name in requested_names {
             if known_names.contains(&name) {
-                let shown = status.mirrors.iter().find(|mirror| *mirror.name == *name);
-                mirrors.push(self.describe_mirror(name, shown));
+                let mirror_status = status.mirrors.iter().find(|mirror| *mirror.name == *name);
+                mirrors.push(self.describe_mirror(name, mirror_status));
             } else {
                 let (error_code, error_message) = refused(&Refusal::UnknownMirror);
                 mirrors.push(DescribedMirror {
@@ -118,116 +122,134 @@ impl MirrorService {
         results
     }
 
-    /// `shown` is the status of the mirror, if this process has the mirror.
-    fn describe_mirror(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
+    /// `status` is absent if this process does not run the mirror.
+    fn describe_mirror(&self, name: Arc<str>, status: Option<&MirrorStatus>) -> DescribedMirror {
         let model = self.states.model();
         let last_rounds = model.last_rounds(&name);
         let records = model.topics(&name);
 
+        let partitions = self.describe_partitions(&name, status, &records, &last_rounds);
+        let mut partitions_by_topic = self.group_by_topic(&name, partitions, &records);
+        add_stopping_topics(&mut partitions_by_topic, &records);
+        let topics =
+            partitions_by_topic
+                .into_iter()
+                .map(|(topic, partitions)| DescribedMirrorTopic {
+                    partitions,
+                    ..describe_topic(records.get(&topic), topic)
+                });
+
+        let recorded_mirror = model.mirror(&name);
+        let switch = model.switch(&name).filter(|switch| !switch.step.is_over());
+        let jobs = status.into_iter().flat_map(|mirror| &mirror.jobs);
+        let pair = status.and_then(|mirror| mirror.pair.as_ref());
+        let source_error = status.and_then(|mirror| mirror.source.last_error.as_deref());
+
+        DescribedMirror {
+            switch: SwitchFields::of(switch.as_deref()),
+            topics: topics.collect(),
+            jobs: jobs.map(describe_job).collect(),
+            pair_summary: pair.map(|pair| Arc::from(pair.summary.as_str())),
+            desired_state: desired_state_of_mirror(&records),
+            write_fence: describe_write_fence(status, &records).map(Arc::from),
+            source_bootstrap: self
+                .configured(&name)
+                .map_or_else(|| "".into(), |mirror| Arc::clone(&mirror.source_bootstrap)),
+            source_cluster_id: recorded_mirror
+                .map_or_else(|| "".into(), |mirror| mirror.source_cluster_id),
+            source_reachable: status.is_none_or(|mirror| mirror.source.reachable),
+            error_message: source_error.map(Arc::from),
+            mirror_name: name,
+            ..DescribedMirror::default()
+        }
+    }
+
+    /// The partitions of a mirror that the state topic records, or that this process owns.
+    fn describe_partitions(
+        &self,
+        mirror: &Arc<str>,
+        status: Option<&MirrorStatus>,
+        records: &BTreeMap<Arc<str>, TopicValue>,
+        last_rounds: &LastRounds,
+    ) -> BTreeMap<TopicPartition, DescribedMirrorPartition> {
+        let mut partitions = BTreeMap::new();
+        for (key, value) in self.states.model().partitions_of(mirror) {
+            let topic = records.get(&key.partition.topic);
+            let described = describe_recorded_partition(&key, &value, topic, last_rounds);
+            partitions.insert(key.partition, described);
+        }
+
         // For a partition that this process owns, its status is newer than its record.
-        let mut partitions: BTreeMap<TopicPartition, DescribedMirrorPartition> = model
-            .partitions_of(&name)
-            .into_iter()
-            .map(|(key, value)| {
-                let described = describe_recorded_partition(
-                    &key,
-                    &value,
-                    records.get(&key.partition.topic),
-                    &last_rounds,
-                );
-                (key.partition, described)
-            })
-            .collect();
-        for owned in shown.iter().flat_map(|mirror| &mirror.partitions) {
+        for owned in status.iter().flat_map(|status| &status.partitions) {
             let key = TopicPartition::of(&owned.topic, owned.partition);
             let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
             let described = describe_owned_partition(owned, state_epoch, &self.sidecar);
             partitions.insert(key, described);
         }
+        partitions
+    }
 
-        let mut topics: BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>> = BTreeMap::new();
-        let filter = self.configured(&name).map(|mirror| mirror.filter);
+    /// Also completes the reason of each partition with what only the configuration tells.
+    fn group_by_topic(
+        &self,
+        mirror: &Arc<str>,
+        partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
+        records: &BTreeMap<Arc<str>, TopicValue>,
+    ) -> PartitionsByTopic {
+        let filter = self.configured(mirror).map(|configured| configured.filter);
+
+        let mut topics = PartitionsByTopic::new();
         for (key, mut partition) in partitions {
-            let topic = records.get(&key.topic);
-            if topic.is_some_and(|topic| topic.desired != DesiredState::Stopped)
+            let record = records.get(&key.topic);
+            let is_running = record.is_some_and(|record| record.desired != DesiredState::Stopped);
+            if is_running
                 && filter
                     .as_ref()
                     .is_some_and(|filter| !filter.matches(&key.topic))
             {
                 partition.error_message = Some(UNSELECTED.into());
             }
+
             partition.error_message = partition
                 .error_message
-                .map(|reason| with_command(&reason, &name, &key.topic).into());
+                .map(|reason| with_command(&reason, mirror, &key.topic).into());
             topics.entry(key.topic).or_default().push(partition);
         }
-
-        // A topic without a recorded partition would be missing, and the stop would look complete.
-        // Every topic has partition 0.
-        for (topic, record) in &records {
-            let is_fenced =
-                record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
-            let reason = match record.stop_adds {
-                Some(_) => ADDING,
-                None if is_fenced => LIFTING,
-                None => continue,
-            };
-            topics.entry(Arc::clone(topic)).or_insert_with(|| {
-                vec![DescribedMirrorPartition {
-                    partition_index: 0,
-                    state_value: PartitionState::Stopping.name().into(),
-                    error_message: Some(reason.into()),
-                    state_epoch: -1,
-                    ..DescribedMirrorPartition::default()
-                }]
-            });
-        }
-
-        let recorded_mirror = model.mirror(&name);
-        let switch = model.switch(&name).filter(|switch| !switch.step.is_over());
-        DescribedMirror {
-            switch: SwitchFields::of(switch.as_deref()),
-            topics: topics
-                .into_iter()
-                .map(|(name, partitions)| DescribedMirrorTopic {
-                    partitions,
-                    ..describe_topic(records.get(&name), name)
-                })
-                .collect(),
-            jobs: shown
-                .into_iter()
-                .flat_map(|mirror| &mirror.jobs)
-                .map(describe_job)
-                .collect(),
-            pair_summary: shown
-                .and_then(|mirror| mirror.pair.as_ref())
-                .map(|pair| Arc::from(pair.summary.as_str())),
-            desired_state: desired_state_of_mirror(&records),
-            write_fence: describe_write_fence(shown, &records).map(Arc::from),
-            source_bootstrap: self
-                .configured(&name)
-                .map_or_else(|| "".into(), |mirror| Arc::clone(&mirror.source_bootstrap)),
-            source_cluster_id: recorded_mirror
-                .map(|mirror| mirror.source_cluster_id)
-                .unwrap_or_else(|| "".into()),
-            source_reachable: shown.is_none_or(|mirror| mirror.source.reachable),
-            error_message: shown
-                .and_then(|mirror| mirror.source.last_error.as_deref())
-                .map(Arc::from),
-            mirror_name: name,
-            ..DescribedMirror::default()
-        }
+        topics
     }
 }
 
-/// The write fence at a mirror's source, in words. `shown` is absent if the mirror is not
+/// Shows partition 0, which every topic has, for each topic that a stop still works on and that has
+/// no recorded partition. Otherwise the topic would be missing, and the stop would look complete.
+fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<str>, TopicValue>) {
+    for (topic, record) in records {
+        let is_fenced =
+            record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
+        let reason = match record.stop_adds {
+            Some(_) => ADDING,
+            None if is_fenced => LIFTING,
+            None => continue,
+        };
+        topics.entry(Arc::clone(topic)).or_insert_with(|| {
+            vec![DescribedMirrorPartition {
+                partition_index: 0,
+                state_value: PartitionState::Stopping.name().into(),
+                error_message: Some(reason.into()),
+                state_epoch: -1,
+                ..DescribedMirrorPartition::default()
+            }]
+        });
+    }
+}
+
+/// The write fence at a mirror's source, in words. `status` is absent if the mirror is not
 /// configured, and then its source is unknown.
 pub(super) fn describe_write_fence(
-    shown: Option<&MirrorStatus>,
+    status: Option<&MirrorStatus>,
     topics: &BTreeMap<Arc<str>, TopicValue>,
 ) -> Option<String> {
-    if let Some(shown) = shown {
-        return shown.write_fence.clone();
+    if let Some(status) = status {
+        return status.write_fence.clone();
     }
 
     let fenced: Vec<&str> = topics
@@ -253,9 +275,9 @@ fn describe_topic(record: Option<&TopicValue>, topic_name: Arc<str>) -> Describe
         };
     };
 
-    let held = record.restored_configs.iter();
-    let late = record.late_writes();
-    let producers = late.iter().flat_map(|late| &late.producers);
+    let held_configs = record.restored_configs.iter();
+    let late_writes = record.late_writes();
+    let producers = late_writes.iter().flat_map(|writes| &writes.producers);
     // While the topic is recreated, its rescue topic is still being written.
     let rescue_topic = match record.recreating {
         Some(_) => None,
@@ -265,14 +287,14 @@ fn describe_topic(record: Option<&TopicValue>, topic_name: Arc<str>) -> Describe
     DescribedMirrorTopic {
         topic_name,
         partitions: Vec::new(),
-        held_configs: held
+        held_configs: held_configs
             .map(|(name, value)| HeldConfig {
                 name: Arc::clone(name),
                 restored_value: value.clone(),
             })
             .collect(),
         write_denied: record.write_denied,
-        records_after_stop: late.as_ref().map_or(0, |late| late.records),
+        records_after_stop: late_writes.as_ref().map_or(0, |writes| writes.records),
         producers_after_stop: producers.map(Into::into).collect(),
         desired_state: record.desired.as_state().number(),
         state_epoch: record.state_epoch,
@@ -295,17 +317,17 @@ fn describe_recorded_partition(
     topic: Option<&TopicValue>,
     last_rounds: &LastRounds,
 ) -> DescribedMirrorPartition {
-    let state = value.shown_state();
-    let mut shown = topic.map_or(state, |topic| topic.shown(state));
-    let mut wait_reason = (shown != state).then(|| Arc::from(LIFTING));
-    if last_rounds.delays(&key.partition.topic, key.partition.partition, shown) {
-        shown = PartitionState::Stopping;
+    let partition_state = value.shown_state();
+    let mut shown_state = topic.map_or(partition_state, |topic| topic.shown(partition_state));
+    let mut wait_reason = (shown_state != partition_state).then(|| Arc::from(LIFTING));
+    if last_rounds.delays(&key.partition.topic, key.partition.partition, shown_state) {
+        shown_state = PartitionState::Stopping;
         wait_reason = Some(last_rounds.reason(&key.partition.topic).into());
     }
 
     DescribedMirrorPartition {
         partition_index: key.partition.partition,
-        state_value: shown.name().into(),
+        state_value: shown_state.name().into(),
         retry_attempt: value.retry_attempt,
         error_message: wait_reason
             .or_else(|| value.error_message.clone())

@@ -31,7 +31,8 @@ impl MirrorService {
         }
         let patterns = parse_patterns(&request.include_patterns)?;
 
-        // A pattern can match the recorded topics, and those that wait for a start without a record.
+        // A pattern can match the recorded topics, and those that wait for a start without a
+        // record.
         let model = self.states.model();
         let mut topics: BTreeSet<Arc<str>> = model.topics(&mirror).into_keys().collect();
         topics.extend(self.left_to_clients(&mirror));

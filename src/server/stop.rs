@@ -13,7 +13,7 @@ use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::{Command, StopOptions};
 use truemirror_domain::state_topic::commands::Cause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise};
+use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest, is_for_all,
@@ -26,6 +26,9 @@ use super::mirror_service::MirrorService;
 
 /// Whether the stop of each topic is accepted.
 type Outcomes = BTreeMap<Arc<str>, Result<(), CallError>>;
+
+/// The topics of one stop, each with what the stop must still copy of it.
+type StoppedTopics = Vec<(Arc<str>, Option<Addition>)>;
 
 fn destination_unlisted() -> CallError {
     let message = "the destination does not list its topics, so the stop may have left some of \
@@ -54,25 +57,19 @@ impl MirrorService {
             .iter()
             .map(|topic| Arc::clone(&topic.topic_name))
             .collect();
-        let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
+        let is_requested = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
 
-        // A first claim is no copy yet. The stop withdraws it, and adds the topic if the source has
-        // it.
+        // A topic with only a first claim has no copy yet, so it counts as unrecorded. The stop
+        // withdraws the claim, and adds the topic if the source has it.
         let mut records = model.topics(mirror);
         records.retain(|_, topic| topic.claim != Some(Claim::First));
         let recorded: BTreeSet<_> = records
             .keys()
-            .filter(|name| is_meant(name))
+            .filter(|name| is_requested(name))
             .cloned()
             .collect();
 
-        // A second stop changes nothing, so it cannot add the raise of the leader epochs.
-        let is_stopped_without_raise = |name: &Arc<str>| {
-            records.get(name).is_some_and(|topic| {
-                topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
-            })
-        };
-
+        // Waits only briefly for the source here. The second half of the stop awaits the listing.
         let listing = self
             .sources
             .as_ref()
@@ -96,12 +93,13 @@ impl MirrorService {
         let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
 
+        // The second half stops the requested topics that have no record.
         let mut unrecorded: BTreeMap<_, _> =
             named.iter().map(|name| (Arc::clone(name), None)).collect();
         let begun = self
             .begun_without_record(mirror)
             .into_iter()
-            .filter(is_meant);
+            .filter(is_requested);
         unrecorded.extend(begun.map(|name| (name, Some(Addition::Topic))));
         let listing = match early_listing {
             Some(listing) => listing,
@@ -109,8 +107,8 @@ impl MirrorService {
         };
         match listing {
             Listing::Topics(topics) => {
-                let meant = topics.into_keys().filter(is_meant);
-                unrecorded.extend(meant.map(|name| (name, Some(Addition::Topic))));
+                let requested = topics.into_keys().filter(is_requested);
+                unrecorded.extend(requested.map(|name| (name, Some(Addition::Topic))));
             }
             Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
                 %mirror,
@@ -136,10 +134,11 @@ impl MirrorService {
                 is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),
                 ..pairing.command(Cause::Failover, Some(&destination))
             });
-            for (name, facts) in &promoting.snapshot.topics {
+            let pair_topics = &promoting.snapshot.topics;
+            for (name, facts) in pair_topics {
                 let is_promoted =
                     recorded.contains(name) && !facts.destination.has_unrecorded_topic();
-                if facts.is_selected && is_meant(name) && !is_promoted {
+                if facts.is_selected && is_requested(name) && !is_promoted {
                     unrecorded.entry(Arc::clone(name)).or_default();
                 }
             }
@@ -153,16 +152,7 @@ impl MirrorService {
             self.lift_left_fences(mirror, &outcomes).await?;
         }
 
-        let results = outcomes.into_iter().map(|(name, outcome)| {
-            let raises =
-                request.raise_epochs && outcome.is_ok() && !is_stopped_without_raise(&name);
-            let mut result = topic_result(name, outcome);
-            if raises {
-                result.error_message = Some(RAISES_EPOCHS.into());
-            }
-            result
-        });
-        Ok(results.collect())
+        Ok(stop_results(&request, outcomes, &records))
     }
 
     /// What the stop must still copy for each of these topics, because the source has added it
@@ -172,7 +162,7 @@ impl MirrorService {
         request: &StopMirrorTopicsRequest,
         topics: &BTreeSet<Arc<str>>,
         listing: &Listing,
-    ) -> Vec<(Arc<str>, Option<Addition>)> {
+    ) -> StoppedTopics {
         let mirror = &request.mirror_name;
         let model = self.states.model();
         let has_source_listed = matches!(listing, Listing::Topics(_));
@@ -202,6 +192,7 @@ impl MirrorService {
         additions
     }
 
+    /// Removes the write fences that an earlier switch has left on the stopped topics.
     async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
         let Some(sources) = &self.sources else {
             return Ok(());
@@ -221,11 +212,11 @@ impl MirrorService {
         let mut topics: BTreeSet<_> = partitions.map(|key| key.partition.topic).collect();
 
         let status = (self.status)();
-        let shown = status
+        let mirror_statuses = status
             .mirrors
             .iter()
-            .filter(|shown| *shown.name == **mirror);
-        for error in shown.flat_map(|shown| &shown.topic_errors) {
+            .filter(|status| *status.name == **mirror);
+        for error in mirror_statuses.flat_map(|status| &status.topic_errors) {
             topics.remove(&error.topic);
         }
 
@@ -237,10 +228,11 @@ impl MirrorService {
         topics
     }
 
+    /// Passes the stop of these topics to the coordinator.
     async fn stop_topics(
         &self,
         request: &StopMirrorTopicsRequest,
-        topics: Vec<(Arc<str>, Option<Addition>)>,
+        topics: StoppedTopics,
         command: Option<Command>,
     ) -> Result<Outcomes, CallError> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
@@ -262,4 +254,28 @@ impl MirrorService {
             .map(|response| response.map_err(CallError::from));
         Ok(names.into_iter().zip(outcomes).collect())
     }
+}
+
+/// The result of each topic, which also tells whether its leader epochs will be raised. `records`
+/// are the topics as they were before the stop.
+fn stop_results(
+    request: &StopMirrorTopicsRequest,
+    outcomes: Outcomes,
+    records: &BTreeMap<Arc<str>, TopicValue>,
+) -> Vec<MirrorTopicResult> {
+    let mut results = Vec::new();
+    for (name, outcome) in outcomes {
+        // A second stop changes nothing, so it cannot add the raise of the leader epochs.
+        let was_stopped_without_raise = records.get(&name).is_some_and(|topic| {
+            topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
+        });
+        let raises = request.raise_epochs && outcome.is_ok() && !was_stopped_without_raise;
+
+        let mut result = topic_result(name, outcome);
+        if raises {
+            result.error_message = Some(RAISES_EPOCHS.into());
+        }
+        results.push(result);
+    }
+    results
 }

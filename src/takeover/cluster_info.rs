@@ -54,10 +54,17 @@ pub(super) struct BrokerListener {
     pub(super) is_shared: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("listener {listener} of the brokers has the unknown protocol {protocol}")]
+struct UnknownProtocol {
+    listener: Arc<str>,
+    protocol: String,
+}
+
 impl BrokerListener {
     /// Finds the listener in the configs of a broker. Brokers convert the names of listeners and
     /// protocols to upper case, and find a leader only by that name.
-    fn of(config: impl Fn(&str) -> Option<Arc<str>>) -> Result<Self, String> {
+    fn of(config: impl Fn(&str) -> Option<Arc<str>>) -> Result<Self, UnknownProtocol> {
         let upper_case = |key| {
             let value = config(key).filter(|value| !value.is_empty());
             value.map(|value| Arc::<str>::from(value.to_uppercase()))
@@ -76,9 +83,10 @@ impl BrokerListener {
         let protocol = protocol.map_or(&*name, |(_, protocol)| protocol.trim());
         let known = PROTOCOLS.iter().find(|(known, _)| *known == protocol);
         let Some((_, number)) = known else {
-            return Err(format!(
-                "listener {name} of the brokers has the unknown protocol {protocol}"
-            ));
+            return Err(UnknownProtocol {
+                listener: Arc::clone(&name),
+                protocol: protocol.to_owned(),
+            });
         };
 
         let listeners = upper_case("advertised.listeners").or_else(|| upper_case("listeners"));
@@ -175,8 +183,8 @@ pub(super) async fn describe(
     }
 
     check_describe(metadata.topics.get(ALL_TOPICS).map(|topic| topic.error))?;
-    let listener =
-        BrokerListener::of(|key| configs.get(key).cloned()).map_err(TakeoverError::Refused)?;
+    let listener = BrokerListener::of(|key| configs.get(key).cloned())
+        .map_err(|error| TakeoverError::Refused(error.to_string()))?;
 
     let request = ApiVersionsRequest {
         client_software_name: "truemirror".into(),

@@ -7,6 +7,7 @@ use tokio_util::task::TaskTracker;
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_wire::error_code::ErrorCode;
@@ -55,8 +56,8 @@ impl Controllers {
             } else if let Some(address) = addresses.next() {
                 match self.dial(address).await {
                     Ok(connection) => connection,
-                    Err(message) => {
-                        last_error = message;
+                    Err(error) => {
+                        last_error = chain(&error).to_string();
                         continue;
                     }
                 }
@@ -83,15 +84,13 @@ impl Controllers {
         )))
     }
 
-    async fn dial(&self, address: &Address) -> Result<Connection, String> {
+    async fn dial(&self, address: &Address) -> Result<Connection, ConnectError> {
         let options = ConnectionOptions {
             client_id: Arc::clone(&self.client_id),
             ..ConnectionOptions::default()
         };
-        let dialed = self
-            .secured
+        self.secured
             .dial(address, options, &self.tasks, self.timeout)
-            .await;
-        dialed.map_err(|error| chain(&error).to_string())
+            .await
     }
 }

@@ -1,5 +1,7 @@
 //! The error of a takeover.
 
+use std::fmt::Display;
+
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::value::Reason;
@@ -22,6 +24,11 @@ impl TakeoverError {
     /// An error that is retriable, with its causes.
     pub(super) fn retriable(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::Passing(format!("{context}: {}", chain(error)))
+    }
+
+    /// A retriable error of one partition.
+    pub(super) fn at(partition: &TopicPartition, reason: impl Display) -> Self {
+        Self::Passing(format!("{partition}: {reason}"))
     }
 
     /// Another process has the broker id.

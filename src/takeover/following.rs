@@ -29,7 +29,7 @@ pub(super) struct Followed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FollowOutcome {
     /// The log ends where we follow it.
-    Nothing,
+    AtEnd,
     /// The log has another end.
     Moved,
     /// The leader refuses us: it leads no more, or does not know yet that we are a replica.
@@ -89,7 +89,7 @@ fn outcome_of(log: &Followed, response: &FetchResponse) -> FollowOutcome {
         .as_ref()
         .is_none_or(|records| records.is_empty());
     match data.error_code {
-        ErrorCode::NONE if is_empty => FollowOutcome::Nothing,
+        ErrorCode::NONE if is_empty => FollowOutcome::AtEnd,
         ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => FollowOutcome::Moved,
         code => FollowOutcome::Refused(code),
     }

@@ -22,7 +22,7 @@ use super::replicas::{Election, Replicas};
 use super::taken_partition::{TakenPartition, Task};
 use super::uploads::check_replica;
 
-/// The pause between two checks at the cluster.
+/// The pause between two looks at the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replaces [`POLL_INTERVAL`] for loads, which take seconds and have many partitions.
@@ -34,7 +34,8 @@ const RETURN_LIMIT: Duration = Duration::from_secs(60);
 /// The outcome of each partition.
 pub(super) type Outcomes = Vec<(TopicPartition, Result<(), TakeoverError>)>;
 
-/// Our registration, the logs that followers see, and the permission to cut them.
+/// What truemirror needs to lead partitions: its registration, the logs that followers see, and the
+/// permission to cut them.
 #[derive(Clone, Copy)]
 pub(super) struct Leadership<'a> {
     pub(super) broker: &'a Broker,
@@ -67,7 +68,7 @@ pub(super) struct Cohort<'a> {
     pub(super) timeout: Duration,
     /// `None` if the partitions only have to be given back.
     pub(super) lead: Option<Leadership<'a>>,
-    pub(super) parts: Vec<TakenPartition>,
+    pub(super) partitions: Vec<TakenPartition>,
 }
 
 impl Cohort<'_> {
@@ -82,7 +83,7 @@ impl Cohort<'_> {
     pub(super) async fn run_each(mut self) -> Outcomes {
         let begun_at = Instant::now();
         self.open_untiered();
-        let has_loads = self.parts.iter().any(TakenPartition::is_load);
+        let has_loads = self.partitions.iter().any(TakenPartition::is_load);
         let pause = if has_loads {
             LOAD_POLL_INTERVAL
         } else {
@@ -93,7 +94,7 @@ impl Cohort<'_> {
             match self.reconcile(begun_at).await {
                 Ok(true) => break,
                 Ok(false) => {}
-                Err(error) if self.works() => {
+                Err(error) if self.has_running_task() => {
                     warn!(%error, "takeover given up: truemirror gives the partitions back");
                     self.give_up(&error);
                 }
@@ -104,21 +105,23 @@ impl Cohort<'_> {
                 let message = "the brokers do not take the partitions back";
                 let error = TakeoverError::Passing(message.to_owned());
                 self.give_up(&error);
-                let parts = self.parts.into_iter();
-                return parts
-                    .map(|part| (part.partition, Err(error.clone())))
+                let partitions = self.partitions.into_iter();
+                return partitions
+                    .map(|taken| (taken.partition, Err(error.clone())))
                     .collect();
             }
             sleep(pause).await;
         }
 
-        let parts = self.parts.into_iter();
-        let outcomes: Outcomes = parts
-            .map(|part| (part.partition, part.outcome.unwrap_or(Ok(()))))
+        let partitions = self.partitions.into_iter();
+        let outcomes: Outcomes = partitions
+            .map(|taken| (taken.partition, taken.outcome.unwrap_or(Ok(()))))
             .collect();
         if self.lead.is_some() {
-            let failed = outcomes.iter().filter(|(_, outcome)| outcome.is_err());
-            let failed = failed.count();
+            let failed = outcomes
+                .iter()
+                .filter(|(_, outcome)| outcome.is_err())
+                .count();
             info!(
                 partitions = outcomes.len(),
                 failed,
@@ -134,35 +137,35 @@ impl Cohort<'_> {
         let Some(Leadership { logs, .. }) = self.lead else {
             return;
         };
-        for part in &self.parts {
-            if let Task::Cut(planned) = &part.task
-                && planned.unchecked == Tiering::Off
+        for taken in &self.partitions {
+            if let Task::Cut(planned) = &taken.task
+                && planned.unchecked_tiering == Tiering::Off
             {
-                logs.open(part.key(), planned.log.clone());
+                logs.open(taken.key(), planned.log.clone());
             }
         }
     }
 
-    /// True while a task goes on.
-    fn works(&self) -> bool {
-        self.parts.iter().any(|part| part.outcome.is_none())
+    /// True while the task of any partition has no outcome.
+    fn has_running_task(&self) -> bool {
+        self.partitions.iter().any(|taken| taken.outcome.is_none())
     }
 
     /// Ends all tasks.
     fn give_up(&mut self, error: &TakeoverError) {
-        let logs = self.lead.map(|lead| lead.logs);
-        for part in &mut self.parts {
-            part.end(Err(error.clone()), logs);
+        let logs = self.lead.map(|leadership| leadership.logs);
+        for taken in &mut self.partitions {
+            taken.end(Err(error.clone()), logs);
         }
     }
 
     /// Ends one load, and lets the others go on. Returns the error of any other task.
     fn fail(&mut self, key: LogKey, error: TakeoverError) -> Result<(), TakeoverError> {
-        let logs = self.lead.map(|lead| lead.logs);
-        match self.parts.iter_mut().find(|part| part.key() == key) {
-            Some(part) if part.is_load() => {
+        let logs = self.lead.map(|leadership| leadership.logs);
+        match self.partitions.iter_mut().find(|taken| taken.key() == key) {
+            Some(taken) if taken.is_load() => {
                 debug!(%error, "one partition leaves the takeover");
-                part.end(Err(error), logs);
+                taken.end(Err(error), logs);
                 Ok(())
             }
             Some(_) | None => Err(error),
@@ -171,18 +174,18 @@ impl Cohort<'_> {
 
     async fn metadata(&self) -> Result<Arc<Metadata>, TakeoverError> {
         // The list of all topics can be large, so no client may wait for it.
-        if let Some(all_topics) = self.lead.and_then(|lead| lead.all_topics)
+        if let Some(all_topics) = self.lead.and_then(|leadership| leadership.all_topics)
             && all_topics.get().is_none()
-            && self.parts.iter().all(TakenPartition::is_returned)
+            && self.partitions.iter().all(TakenPartition::is_returned)
         {
             let metadata = self.replicas.metadata(Topics::All).await?;
             return Ok(Arc::clone(all_topics.get_or_init(|| metadata)));
         }
 
         let names: BTreeSet<Arc<str>> = self
-            .parts
+            .partitions
             .iter()
-            .map(|part| Arc::clone(&part.partition.topic))
+            .map(|taken| Arc::clone(&taken.partition.topic))
             .collect();
         let topics = Topics::Named(names.into_iter().collect());
         self.replicas.metadata(topics).await
@@ -193,10 +196,12 @@ impl Cohort<'_> {
         let metadata = self.metadata().await?;
         self.end_finished(&metadata, begun_at.elapsed())?;
 
-        let is_fenced = self.lead.is_none_or(|lead| lead.broker.is_fenced());
-        let mut steps = Vec::with_capacity(self.parts.len());
-        for part in &self.parts {
-            steps.push(self.next_step(part, is_fenced, &metadata).await?);
+        let is_fenced = self
+            .lead
+            .is_none_or(|leadership| leadership.broker.is_fenced());
+        let mut steps = Vec::with_capacity(self.partitions.len());
+        for taken in &self.partitions {
+            steps.push(self.next_step(taken, is_fenced, &metadata).await?);
         }
 
         if self.settle(&steps) {
@@ -209,21 +214,21 @@ impl Cohort<'_> {
 
     async fn next_step(
         &self,
-        part: &TakenPartition,
+        taken: &TakenPartition,
         is_fenced: bool,
         metadata: &Metadata,
     ) -> Result<Step, TakeoverError> {
-        let step = part.step(self.us, is_fenced, metadata);
-        let has_empty_isr = part
-            .shown(metadata)
-            .is_some_and(|shown| shown.isr.is_empty());
+        let step = taken.step(self.us, is_fenced, metadata);
+        let has_empty_isr = taken
+            .find_in(metadata)
+            .is_some_and(|listed| listed.isr.is_empty());
         if !has_empty_isr || !matches!(step, Step::Incomplete(_)) {
             return Ok(step);
         }
 
         let without_isr = self
             .replicas
-            .step_without_isr(self.us, &part.partition)
+            .step_without_isr(self.us, &taken.partition)
             .await?;
         Ok(without_isr.unwrap_or(step))
     }
@@ -237,16 +242,20 @@ impl Cohort<'_> {
         let Some(Leadership { broker, logs, .. }) = self.lead else {
             return Ok(());
         };
-        if !self.works() {
+        if !self.has_running_task() {
             return Ok(());
         }
         broker.check_alive()?;
 
         let mut failed = Vec::new();
-        for part in self.parts.iter_mut().filter(|part| part.outcome.is_none()) {
-            match part.finished(self.us, logs, metadata, elapsed) {
-                Some(Ok(())) => part.end(Ok(()), Some(logs)),
-                Some(Err(error)) => failed.push((part.key(), error)),
+        for taken in self
+            .partitions
+            .iter_mut()
+            .filter(|taken| taken.outcome.is_none())
+        {
+            match taken.task_outcome(self.us, logs, metadata, elapsed) {
+                Some(Ok(())) => taken.end(Ok(()), Some(logs)),
+                Some(Err(error)) => failed.push((taken.key(), error)),
                 None => {}
             }
         }
@@ -258,14 +267,14 @@ impl Cohort<'_> {
     /// True if no partition needs another step. A partition that keeps us in its list of replicas
     /// then gets that as its outcome.
     fn settle(&mut self, steps: &[Step]) -> bool {
-        let is_settled = |(part, step): (&TakenPartition, &Step)| part.is_settled(step);
-        if !self.parts.iter().zip(steps).all(is_settled) {
+        let is_settled = |(taken, step): (&TakenPartition, &Step)| taken.is_settled(step);
+        if !self.partitions.iter().zip(steps).all(is_settled) {
             return false;
         }
 
-        for (part, step) in self.parts.iter_mut().zip(steps) {
+        for (taken, step) in self.partitions.iter_mut().zip(steps) {
             if let Step::Incomplete(broker) = step {
-                part.outcome = Some(Err(TakeoverError::incomplete(&part.partition, *broker)));
+                taken.outcome = Some(Err(TakeoverError::incomplete(&taken.partition, *broker)));
             }
         }
         true
@@ -277,41 +286,42 @@ impl Cohort<'_> {
         let Some(Leadership { logs, .. }) = self.lead else {
             return Ok(());
         };
-        'parts: for part in &mut self.parts {
-            let key = part.key();
-            let shown = part.shown(metadata);
-            let (Task::Cut(planned), Some(shown), None) = (&mut part.task, shown, &part.outcome)
+        'partitions: for taken in &mut self.partitions {
+            let key = taken.key();
+            let listed = taken.find_in(metadata);
+            let (Task::Cut(planned), Some(listed), None) =
+                (&mut taken.task, listed, &taken.outcome)
             else {
                 continue;
             };
 
             // Metadata names no leader if we do not have the listener of the clients.
-            let leads = shown.leader_epoch > planned.followed
-                && shown.leader.is_none_or(|leader| leader == self.us);
-            if planned.unchecked == Tiering::Off || !leads {
+            let leads = listed.leader_epoch > planned.followed
+                && listed.leader.is_none_or(|leader| leader == self.us);
+            if planned.unchecked_tiering == Tiering::Off || !leads {
                 continue;
             }
 
-            for broker in shown.replicas.iter().filter(|id| **id != self.us) {
+            for broker in listed.replicas.iter().filter(|id| **id != self.us) {
                 let check = check_replica(
                     self.cluster,
                     *broker,
-                    shown.leader_epoch,
+                    listed.leader_epoch,
                     &planned.cut,
-                    planned.unchecked,
+                    planned.unchecked_tiering,
                     self.timeout,
                 );
                 match check.await {
                     Ok(()) => {}
                     Err(TakeoverError::Passing(reason)) => {
                         debug!(%broker, reason, "the uploads of a follower are not known yet");
-                        continue 'parts;
+                        continue 'partitions;
                     }
                     Err(refused) => return Err(refused),
                 }
             }
 
-            planned.unchecked = Tiering::Off;
+            planned.unchecked_tiering = Tiering::Off;
             logs.open(key, planned.log.clone());
         }
         Ok(())
@@ -320,17 +330,18 @@ impl Cohort<'_> {
     /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing
     /// gives its partitions back.
     fn check_steps(&mut self, steps: &[Step]) -> Result<(), TakeoverError> {
-        let works = self.works();
+        let has_running_task = self.has_running_task();
         let mut removed = Vec::new();
-        for (part, step) in self.parts.iter().zip(steps) {
-            let error =
-                |reason: String| TakeoverError::Passing(format!("{}: {reason}", part.partition));
+        for (taken, step) in self.partitions.iter().zip(steps) {
+            let partition = &taken.partition;
             match step {
                 Step::GiveUp(reason @ AbortReason::Removed) => {
-                    removed.push((part.key(), error(reason.to_string())));
+                    removed.push((taken.key(), TakeoverError::at(partition, reason)));
                 }
-                Step::GiveUp(reason) => return Err(error(reason.to_string())),
-                Step::Fence if works => return Err(error("a broker is not in sync".to_owned())),
+                Step::GiveUp(reason) => return Err(TakeoverError::at(partition, reason)),
+                Step::Fence if has_running_task => {
+                    return Err(TakeoverError::at(partition, "a broker is not in sync"));
+                }
                 _ => {}
             }
         }
@@ -346,9 +357,9 @@ impl Cohort<'_> {
     ) -> Result<(), TakeoverError> {
         self.check_steps(&steps)?;
 
-        let fence = steps.contains(&Step::Fence);
-        // An unfenced broker joins no further partition.
-        let unfence = steps.contains(&Step::Unfence)
+        let must_fence = steps.contains(&Step::Fence);
+        // truemirror joins partitions only while it is fenced, so it stays fenced until it has joined all.
+        let must_unfence = steps.contains(&Step::Unfence)
             && !steps.iter().any(|step| matches!(step, Step::Assign(_)));
         let DueRequests {
             assigned,
@@ -361,9 +372,9 @@ impl Cohort<'_> {
             self.assign(assigned).await?;
         }
         if let Some(Leadership { broker, .. }) = self.lead
-            && (fence || unfence)
+            && (must_fence || must_unfence)
         {
-            let state = if fence {
+            let state = if must_fence {
                 BrokerState::Fenced
             } else {
                 BrokerState::Unfenced
@@ -388,21 +399,21 @@ impl Cohort<'_> {
     /// Sorts the steps by their requests, and notes them as taken.
     fn due_requests(&mut self, steps: Vec<Step>, metadata: &Metadata) -> DueRequests {
         let mut due = DueRequests::default();
-        for (part, step) in self.parts.iter_mut().zip(steps) {
-            let partition = part.partition.clone();
+        for (taken, step) in self.partitions.iter_mut().zip(steps) {
+            let partition = taken.partition.clone();
             match &step {
                 Step::Done | Step::Incomplete(_) | Step::GiveUp(_) => {}
                 Step::Fence | Step::Unfence => {}
                 Step::Follow => {
-                    if let Some(followed) = part.followed()
-                        && let Some(shown) = part.shown(metadata)
-                        && let Some(leader) = shown.leader
+                    if let Some(followed) = taken.followed()
+                        && let Some(listed) = taken.find_in(metadata)
+                        && let Some(leader) = listed.leader
                     {
                         due.follows.entry(leader).or_default().push(followed);
                     }
                 }
-                _ if !part.is_due(&step) => {}
-                Step::Lead => due.preferred.push((part.key(), partition)),
+                _ if !taken.begin_step(&step) => {}
+                Step::Lead => due.preferred.push((taken.key(), partition)),
                 Step::Revive => due.unclean.push(partition),
                 Step::Assign(replicas) | Step::Return(replicas) => {
                     due.assigned.push((partition, Some(replicas.clone())))
@@ -414,53 +425,66 @@ impl Cohort<'_> {
     }
 
     /// Makes us the leader. The followers change their logs right after the election.
-    async fn elect(&self, mut parts: Vec<(LogKey, TopicPartition)>) -> Result<(), TakeoverError> {
-        let Some(lead) = self.lead else {
+    async fn elect(
+        &self,
+        mut partitions: Vec<(LogKey, TopicPartition)>,
+    ) -> Result<(), TakeoverError> {
+        let Some(leadership) = self.lead else {
             return Ok(());
         };
-        if parts.is_empty() {
+        if partitions.is_empty() {
             return Ok(());
         }
 
-        match lead.permission {
+        match leadership.permission {
             Some(permission) => permission().await?,
             // A load without its permit has an outcome.
-            None => parts.retain(|(key, _)| lead.logs.outcome(*key, false).is_none()),
+            None => {
+                let is_late = false;
+                partitions.retain(|(key, _)| leadership.logs.outcome(*key, is_late).is_none());
+            }
         }
-        let parts: Vec<TopicPartition> =
-            parts.into_iter().map(|(_, partition)| partition).collect();
-        if parts.is_empty() {
+        let partitions: Vec<TopicPartition> = partitions
+            .into_iter()
+            .map(|(_, partition)| partition)
+            .collect();
+        if partitions.is_empty() {
             return Ok(());
         }
-        self.replicas.elect(Election::Preferred, &parts).await
+        self.replicas.elect(Election::Preferred, &partitions).await
     }
 
-    fn part(&self, partition: &TopicPartition) -> Option<&TakenPartition> {
-        self.parts.iter().find(|part| part.partition == *partition)
+    fn find_taken(&self, partition: &TopicPartition) -> Option<&TakenPartition> {
+        self.partitions
+            .iter()
+            .find(|taken| taken.partition == *partition)
     }
 
-    /// Changes replicas. If there was nothing to cancel, the partition has us as a whole replica,
-    /// and we are removed.
+    /// Changes replicas. If a reassignment that was to be cancelled has ended meanwhile, truemirror is
+    /// a full replica, and a second request removes it.
     async fn assign(
         &mut self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<(), TakeoverError> {
-        let mut removed = Vec::new();
+        let mut removals = Vec::new();
         let mut refusals = Vec::new();
         for (partition, refusal) in self.replicas.assign(changes).await? {
-            match self.part(&partition).and_then(TakenPartition::cancelled) {
-                Some(real) if refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
-                    removed.push((partition, Some(real)));
+            match self
+                .find_taken(&partition)
+                .and_then(TakenPartition::brokers_after_cancel)
+            {
+                Some(real_brokers) if refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
+                    removals.push((partition, Some(real_brokers)));
                 }
                 Some(_) | None => refusals.push((partition, refusal)),
             }
         }
 
-        if !removed.is_empty() {
-            refusals.extend(self.replicas.assign(removed).await?);
+        if !removals.is_empty() {
+            refusals.extend(self.replicas.assign(removals).await?);
         }
         for (partition, refusal) in refusals {
-            if let Some(key) = self.part(&partition).map(TakenPartition::key) {
+            if let Some(key) = self.find_taken(&partition).map(TakenPartition::key) {
                 let message = format!(
                     "the destination refuses to change the replicas of {partition}: {refusal}"
                 );
@@ -482,9 +506,9 @@ impl Cohort<'_> {
             replica_epoch: broker.epoch,
         };
 
-        let mut requested = Vec::new();
+        let mut fetches = Vec::new();
         for (leader, logs) in &follows {
-            requested.push(follow(
+            fetches.push(follow(
                 self.cluster,
                 *leader,
                 us.clone(),
@@ -493,11 +517,11 @@ impl Cohort<'_> {
             ));
         }
 
-        let responses = futures::future::join_all(requested).await;
-        for (outcome, logs) in responses.into_iter().zip(follows.values()) {
-            for (outcome, log) in outcome?.into_iter().zip(logs) {
+        let responses = futures::future::join_all(fetches).await;
+        for (response, logs) in responses.into_iter().zip(follows.values()) {
+            for (outcome, log) in response?.into_iter().zip(logs) {
                 match outcome {
-                    FollowOutcome::Nothing => {}
+                    FollowOutcome::AtEnd => {}
                     FollowOutcome::Refused(code) => {
                         debug!(
                             partition = log.partition,

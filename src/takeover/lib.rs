@@ -212,7 +212,7 @@ impl Takeover {
         Admission::new(&self.config, &cluster_info.listener).await?;
 
         // Empty requests need the same rights.
-        self.replicas().pending(&[]).await?;
+        self.replicas().first_pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
         self.strays().check_id().await
     }
@@ -267,29 +267,29 @@ impl Takeover {
             let abandoned = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
             abandoned.map(|(index, _)| TakenPartition::abandoned(name, *index, topic.topic_id))
         });
-        let parts: Vec<TakenPartition> = abandoned.collect();
-        self.give_back(parts).await
+        let taken: Vec<TakenPartition> = abandoned.collect();
+        self.give_back(taken).await
     }
 
-    async fn give_back(&self, parts: Vec<TakenPartition>) -> Result<(), TakeoverError> {
-        if parts.is_empty() {
+    async fn give_back(&self, taken: Vec<TakenPartition>) -> Result<(), TakeoverError> {
+        if taken.is_empty() {
             return Ok(());
         }
 
-        let first = parts.first().map(|part| part.partition.to_string());
+        let first = taken.first().map(|part| part.partition.to_string());
         warn!(
             broker = self.broker_id().0,
-            partitions = parts.len(),
+            partitions = taken.len(),
             first,
             "an earlier process has left partitions behind: truemirror gives them back to their \
              brokers"
         );
-        self.cohort(parts, None).run().await
+        self.cohort(taken, None).run().await
     }
 
     fn cohort<'a>(
         &'a self,
-        parts: Vec<TakenPartition>,
+        taken: Vec<TakenPartition>,
         lead: Option<Leadership<'a>>,
     ) -> Cohort<'a> {
         Cohort {
@@ -298,7 +298,7 @@ impl Takeover {
             replicas: self.replicas(),
             timeout: self.timeout,
             lead,
-            parts,
+            partitions: taken,
         }
     }
 
@@ -366,7 +366,7 @@ impl Takeover {
         self.strays().check_id().await?;
 
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
-        if let Some(pending) = self.replicas().pending(&partitions).await? {
+        if let Some(pending) = self.replicas().first_pending(&partitions).await? {
             return Err(TakeoverError::reassigned(&pending));
         }
         let tierings = self.check_uploads(cuts).await?;
@@ -491,7 +491,7 @@ impl Takeover {
     }
 
     async fn lead_loads(&self, loads: Vec<CheckedLoad>, lead: Leadership<'_>) -> Outcomes {
-        let mut parts = Vec::new();
+        let mut taken = Vec::new();
         let mut feeds = Vec::new();
         for checked in loads {
             let part = TakenPartition::load(&checked.load, checked.leader_epoch);
@@ -501,10 +501,10 @@ impl Takeover {
             {
                 feeds.push(lead.logs.feed(part.key(), chunks));
             }
-            parts.push(part);
+            taken.push(part);
         }
 
-        let cohort = self.cohort(parts, Some(lead));
+        let cohort = self.cohort(taken, Some(lead));
         let (outcomes, _) = join(cohort.run_each(), join_all(feeds)).await;
         outcomes
     }
@@ -536,10 +536,10 @@ impl Takeover {
 
         for (number, together) in (1..).zip(&groups) {
             let is_last = number == groups.len();
-            let mut parts = Vec::with_capacity(together.len());
+            let mut taken = Vec::with_capacity(together.len());
             for cut in *together {
                 let tiering = tierings.get(&cut.partition.topic).copied();
-                parts.push(self.check_cut(cut, tiering.unwrap_or(Tiering::Off)).await?);
+                taken.push(self.check_cut(cut, tiering.unwrap_or(Tiering::Off)).await?);
             }
 
             permission().await?;
@@ -549,7 +549,7 @@ impl Takeover {
                 permission: Some(permission),
                 all_topics: if is_last { lead.all_topics } else { None },
             };
-            self.cohort(parts, Some(lead)).run().await?;
+            self.cohort(taken, Some(lead)).run().await?;
             if !is_last {
                 lead.broker.change(BrokerState::Assignable).await?;
             }

@@ -1,5 +1,5 @@
-//! The calls that change which brokers have a partition, and which one leads. Must not decide
-//! which.
+//! The calls that change which brokers have a partition, and which one leads. Must not choose the
+//! brokers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,13 +33,13 @@ pub enum Election {
     Unclean,
 }
 
-/// Who has registered the broker id of truemirror.
+/// Who has registered the broker id that truemirror uses for takeovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holder {
-    /// Nobody, or a truemirror process without the listener of the clients.
+    /// Nobody, or a truemirror process that lacks the listener on which we asked.
     Unlisted,
     /// A process with the address of this one.
-    Ours,
+    OwnAddress,
     /// A real broker, or a truemirror process with another address.
     Other,
 }
@@ -59,8 +59,8 @@ pub struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    /// Checks the error code of a whole request.
-    fn check<R: Request>(
+    /// Turns the error code of a whole response into an error.
+    fn check_response<R: Request>(
         &self,
         code: ErrorCode,
         message: Option<Arc<str>>,
@@ -97,11 +97,13 @@ impl Replicas<'_> {
         };
         let connection = connection
             .map_err(|error| TakeoverError::retriable("cannot reach the destination", &error))?;
+
         let response = connection.call(request, self.timeout).await;
         response.map_err(|error| TakeoverError::retriable("the destination did not answer", &error))
     }
 
-    /// Gives each partition these replicas; `None` cancels a pending change. Returns the refusals.
+    /// Gives each partition these replicas; `None` cancels a reassignment. Returns the partitions
+    /// for which the controller refuses.
     #[truemirror_host::boxed]
     pub async fn assign(
         &self,
@@ -125,7 +127,7 @@ impl Replicas<'_> {
         };
 
         let response = self.call(&request).await?;
-        self.check::<AlterPartitionReassignmentsRequest>(
+        self.check_response::<AlterPartitionReassignmentsRequest>(
             response.error_code,
             response.error_message,
         )?;
@@ -168,11 +170,11 @@ impl Replicas<'_> {
         };
 
         let response = self.call(&request).await?;
-        self.check::<ElectLeadersRequest>(response.error_code, None)
+        self.check_response::<ElectLeadersRequest>(response.error_code, None)
     }
 
-    /// The step for a partition with an empty ISR. Metadata does not name the replicas that Kafka
-    /// waits for.
+    /// The step for a partition with an empty ISR. It depends on the eligible leader replicas,
+    /// which only DescribeTopicPartitions shows.
     pub(super) async fn step_without_isr(
         &self,
         us: BrokerId,
@@ -206,7 +208,7 @@ impl Replicas<'_> {
     }
 
     /// A partition among these whose replicas are being changed, if there is one.
-    pub(super) async fn pending(
+    pub(super) async fn first_pending(
         &self,
         targets: &[TopicPartition],
     ) -> Result<Option<TopicPartition>, TakeoverError> {
@@ -232,18 +234,18 @@ impl Replicas<'_> {
         };
 
         let response = self.call(&request).await?;
-        self.check::<ListPartitionReassignmentsRequest>(
+        self.check_response::<ListPartitionReassignmentsRequest>(
             response.error_code,
             response.error_message,
         )?;
 
-        let mut pending = Vec::new();
+        let mut reassigning = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                pending.push(TopicPartition::of(&topic.name, partition.partition_index));
+                reassigning.push(TopicPartition::of(&topic.name, partition.partition_index));
             }
         }
-        Ok(pending)
+        Ok(reassigning)
     }
 
     /// The registered brokers, also fenced brokers. The list has only brokers with the listener of
@@ -251,7 +253,7 @@ impl Replicas<'_> {
     async fn brokers(&self) -> Result<Vec<DescribeClusterBroker>, TakeoverError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let response = self.call(&request).await?;
-        self.check::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
+        self.check_response::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
         Ok(response.brokers)
     }
 
@@ -265,7 +267,7 @@ impl Replicas<'_> {
         let registered = brokers.iter().find(|broker| broker.broker_id.0 == us.0);
         Ok(match registered {
             None => Holder::Unlisted,
-            Some(broker) if is_at(broker, own_address) => Holder::Ours,
+            Some(broker) if is_at(broker, own_address) => Holder::OwnAddress,
             Some(_) => Holder::Other,
         })
     }
@@ -292,7 +294,7 @@ impl Replicas<'_> {
         let response = self.call(&UnregisterBrokerRequest { broker_id }).await?;
         match response.error_code {
             ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(()),
-            code => self.check::<UnregisterBrokerRequest>(code, response.error_message),
+            code => self.check_response::<UnregisterBrokerRequest>(code, response.error_message),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::takeover::{Aim, Shown, Step, Tiering, Unserved, next};
+use truemirror_domain::takeover::{AbortReason, Aim, Shown, Step, Tiering, Unserved, next};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -17,6 +17,21 @@ use super::{CheckedLoad, Takeover, Work, uploads};
 
 /// The outcomes that are known so far.
 type KnownOutcomes = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
+
+/// Why a partition cannot take its load in this takeover.
+#[derive(Debug, thiserror::Error)]
+enum UnfitLoad {
+    #[error("{}", Unserved::Withdrawn)]
+    Withdrawn,
+    #[error("the destination does not list it any more")]
+    Unlisted,
+    #[error(transparent)]
+    Replicas(AbortReason),
+    #[error("it has no leader")]
+    NoLeader,
+    #[error("it still has a replica on broker {0}")]
+    NotGivenBack(BrokerId),
+}
 
 impl Takeover {
     /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome
@@ -45,9 +60,9 @@ impl Takeover {
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
-        let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
+        let leftovers = self.strays().find_leftovers(cluster_info.cordons).await?;
         let incomplete = leftovers.incomplete.clone();
-        if leftovers.is_due {
+        if leftovers.needs_registration {
             Box::pin(self.as_broker(&cluster_info, leftovers, Work::Nothing)).await?;
         }
         incomplete.map_or(Ok(()), Err)
@@ -61,7 +76,7 @@ impl Takeover {
         known: &mut KnownOutcomes,
     ) -> Result<(), TakeoverError> {
         let cluster_info = self.cluster_info().await?;
-        let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
+        let leftovers = self.strays().find_leftovers(cluster_info.cordons).await?;
 
         let mut checked = Vec::new();
         for (leader, loads) in self.by_leader(loads, known).await? {
@@ -107,7 +122,7 @@ impl Takeover {
                 ))),
                 Ok(_) if pending.contains(&partition) => Err(TakeoverError::reassigned(&partition)),
                 Ok(_) => check_replicas(self.broker_id(), load, &metadata)
-                    .map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))),
+                    .map_err(|reason| TakeoverError::at(&partition, reason)),
             };
             match checked {
                 Ok((leader, checked)) => by_leader.entry(leader).or_default().push(checked),
@@ -156,16 +171,16 @@ fn check_replicas(
     us: BrokerId,
     load: Load,
     metadata: &Metadata,
-) -> Result<(BrokerId, CheckedLoad), String> {
+) -> Result<(BrokerId, CheckedLoad), UnfitLoad> {
     if !(load.permit)() {
-        return Err(Unserved::Withdrawn.to_string());
+        return Err(UnfitLoad::Withdrawn);
     }
 
     let topic = metadata.topics.get(&load.partition.topic);
     let topic = topic.filter(|topic| topic.topic_id == load.topic_id);
     let Some(partition) = topic.and_then(|topic| topic.partitions.get(&load.partition.partition))
     else {
-        return Err("the destination does not list it any more".to_owned());
+        return Err(UnfitLoad::Unlisted);
     };
 
     let shown = Shown {
@@ -173,7 +188,7 @@ fn check_replicas(
         isr: &partition.isr,
     };
     match (next(us, true, shown, Aim::Cut), partition.leader) {
-        (Step::GiveUp(reason), _) => Err(reason.to_string()),
+        (Step::GiveUp(reason), _) => Err(UnfitLoad::Replicas(reason)),
         (Step::Assign(_), Some(leader)) => {
             let checked = CheckedLoad {
                 load,
@@ -182,8 +197,8 @@ fn check_replicas(
             };
             Ok((leader, checked))
         }
-        (Step::Assign(_), None) => Err("it has no leader".to_owned()),
-        _ => Err(format!("it still has a replica on broker {us}")),
+        (Step::Assign(_), None) => Err(UnfitLoad::NoLeader),
+        _ => Err(UnfitLoad::NotGivenBack(us)),
     }
 }
 
@@ -238,7 +253,10 @@ mod tests {
                         (ids(&[1, 2]), LeaderEpoch(4))
                     );
                 }
-                Err(reason) => assert!(!words.is_empty() && reason.contains(words), "{reason}"),
+                Err(reason) => {
+                    let reason = reason.to_string();
+                    assert!(!words.is_empty() && reason.contains(words), "{reason}");
+                }
             }
         }
     }

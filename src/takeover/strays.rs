@@ -1,5 +1,8 @@
-//! Finds the partitions that name the broker id of truemirror, and moves those that the controller
-//! has placed there to real brokers. Must not choose the brokers: `domain::takeover` does.
+//! Finds the partitions that have a replica on truemirror's broker id, and moves the strays among
+//! them to real brokers. Must not choose the brokers: `domain::takeover` does.
+//!
+//! A *stray* is a new partition that the controller has placed on truemirror, because truemirror
+//! was registered as a broker at that moment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +22,8 @@ use super::taken_partition::TakenPartition;
 /// The pause between two searches. Each lists all topics.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Without a cordon we got partitions until a moment ago. A broker shows them a little later than
-/// the controller.
+/// Without a cordon, the controller can place partitions on truemirror until just before the
+/// search. A broker's metadata shows them up to this much later.
 const METADATA_LAG: Duration = Duration::from_secs(1);
 
 /// The longest wait for the end of the moves. The partitions are new, so they have few records.
@@ -31,18 +34,18 @@ pub(super) fn partitions_on(
     us: BrokerId,
     metadata: &Metadata,
 ) -> Vec<(TopicPartition, &[BrokerId])> {
-    let mut held = Vec::new();
+    let mut partitions = Vec::new();
     for (name, topic) in &metadata.topics {
         for (index, partition) in &topic.partitions {
             if partition.replicas.contains(&us) {
-                held.push((
+                partitions.push((
                     TopicPartition::of(name, *index),
                     partition.replicas.as_slice(),
                 ));
             }
         }
     }
-    held
+    partitions
 }
 
 /// The new replicas of a stray partition. They stay the same while the move is in progress.
@@ -58,13 +61,13 @@ struct Move {
 pub(super) struct Leftovers {
     /// The partitions that can go back to their real brokers now.
     pub(super) abandoned: Vec<TakenPartition>,
-    /// All partitions that name the id but are no strays. They must get no other broker in its
-    /// place.
+    /// All partitions that have a replica on the id but are no strays. That replica must not be
+    /// moved to another broker.
     pub(super) named: Vec<TopicPartition>,
     /// Names a partition that can go back only when a broker is in sync.
     pub(super) incomplete: Option<TakeoverError>,
     /// True if a registration would remove a replica or an old registration.
-    pub(super) is_due: bool,
+    pub(super) needs_registration: bool,
 }
 
 fn id_in_use(us: BrokerId, topic: &str) -> TakeoverError {
@@ -107,7 +110,7 @@ impl Strays<'_> {
             blocking = if is_real_broker {
                 strays.pop()
             } else {
-                self.replicas.pending(&strays).await?
+                self.replicas.first_pending(&strays).await?
             };
         }
 
@@ -118,9 +121,9 @@ impl Strays<'_> {
     }
 
     /// Finds the remains of earlier registrations. Refuses the id of a real broker, also of a dead
-    /// one, whose registration the controllers would hand to us. A living process is not told from
-    /// a dead one: only a registration does that.
-    pub(super) async fn leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
+    /// one, whose registration the controllers would hand to us. Cannot tell whether the process of
+    /// a registration still lives: only an attempt to register shows that.
+    pub(super) async fn find_leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
         let metadata = self.replicas.metadata(Topics::All).await?;
@@ -131,8 +134,8 @@ impl Strays<'_> {
             let others = topic.partitions.values().map(|other| &other.replicas);
             let others = others.filter(|replicas| !replicas.contains(&us));
             let fewest_replicas = others.map(Vec::len).min();
-            for (index, shown) in &topic.partitions {
-                let replicas = shown.replicas.as_slice();
+            for (index, partition) in &topic.partitions {
+                let replicas = partition.replicas.as_slice();
                 if !replicas.contains(&us) {
                     continue;
                 }
@@ -156,20 +159,20 @@ impl Strays<'_> {
 
         // A hand-back that waits for a broker shows us last, like a stray partition. It ends by
         // itself.
-        let moving = if strays.is_empty() {
+        let reassigning = if strays.is_empty() {
             Vec::new()
         } else {
             self.replicas.all_pending(&strays).await?
         };
-        let has_strays = strays.len() > moving.len();
-        leftovers.named.extend(moving.iter().cloned());
+        let has_strays = strays.len() > reassigning.len();
+        leftovers.named.extend(reassigning.iter().cloned());
 
         for partition in &leftovers.named {
             match self.return_step(partition, &metadata).await? {
                 Step::Incomplete(broker) => {
                     leftovers.incomplete = Some(TakeoverError::incomplete(partition, broker))
                 }
-                step if step != Step::Revive && moving.contains(partition) => {}
+                step if step != Step::Revive && reassigning.contains(partition) => {}
                 _ => {
                     let topic = &partition.topic;
                     leftovers.abandoned.push(TakenPartition::abandoned(
@@ -181,7 +184,7 @@ impl Strays<'_> {
             }
         }
 
-        leftovers.is_due =
+        leftovers.needs_registration =
             holder != Holder::Unlisted || !leftovers.abandoned.is_empty() || has_strays;
         Ok(leftovers)
     }
@@ -193,33 +196,40 @@ impl Strays<'_> {
         metadata: &Metadata,
     ) -> Result<Step, TakeoverError> {
         let topic = metadata.topics.get(&partition.topic);
-        let Some(shown) = topic.and_then(|topic| topic.partitions.get(&partition.partition)) else {
+        let Some(listed) = topic.and_then(|topic| topic.partitions.get(&partition.partition))
+        else {
             return Ok(Step::Done);
         };
 
-        let replicas = shown.replicas.as_slice();
-        let isr = shown.isr.as_slice();
+        let replicas = listed.replicas.as_slice();
+        let isr = listed.isr.as_slice();
         if isr.is_empty()
             && let Some(step) = self.replicas.step_without_isr(self.us, partition).await?
         {
             return Ok(step);
         }
-        Ok(next(self.us, true, Shown { replicas, isr }, Aim::Return))
+        let is_fenced = true;
+        Ok(next(
+            self.us,
+            is_fenced,
+            Shown { replicas, isr },
+            Aim::Return,
+        ))
     }
 
     /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the
-    /// partitions of the takeover, `own`, alone.
+    /// partitions of the takeover, `taken_over`, alone.
     pub(super) async fn evict(
         &self,
         broker: &Broker,
-        own: &[TopicPartition],
+        taken_over: &[TopicPartition],
     ) -> Result<(), TakeoverError> {
         let begun_at = Instant::now();
         let mut moves = BTreeMap::new();
         loop {
-            let is_current = broker.cordons || begun_at.elapsed() >= METADATA_LAG;
-            match self.move_strays(broker, own, &mut moves).await {
-                Ok(()) if is_current => return Ok(()),
+            let is_metadata_complete = broker.cordons || begun_at.elapsed() >= METADATA_LAG;
+            match self.move_strays(broker, taken_over, &mut moves).await {
+                Ok(()) if is_metadata_complete => return Ok(()),
                 Ok(()) => {}
                 Err(TakeoverError::Passing(_))
                     if broker.is_registered() && begun_at.elapsed() < MOVE_LIMIT => {}
@@ -233,7 +243,7 @@ impl Strays<'_> {
     async fn move_strays(
         &self,
         broker: &Broker,
-        own: &[TopicPartition],
+        taken_over: &[TopicPartition],
         moves: &mut BTreeMap<TopicPartition, Move>,
     ) -> Result<(), TakeoverError> {
         let us = self.us;
@@ -244,43 +254,45 @@ impl Strays<'_> {
         let metadata = self.replicas.metadata(Topics::All).await?;
         let mut strays = partitions_on(us, &metadata);
         strays.retain(|(partition, replicas)| {
-            !own.contains(partition) && is_stray(us, replicas, !broker.cordons)
+            !taken_over.contains(partition) && is_stray(us, replicas, !broker.cordons)
         });
-        let Some(first) = strays.first().map(|(partition, _)| partition.clone()) else {
+        let Some(first_stray) = strays.first().map(|(partition, _)| partition.clone()) else {
             return Ok(());
         };
 
         let brokers = self.replicas.real_brokers(self.address).await?;
-        let mut assigned = Vec::new();
-        let mut empty = Vec::new();
-        for (number, (partition, old)) in strays.into_iter().enumerate() {
+        let mut targets = Vec::new();
+        let mut empty_partitions = Vec::new();
+        for (number, (partition, old_replicas)) in strays.into_iter().enumerate() {
             let planned = moves.entry(partition.clone()).or_insert_with(|| {
-                let replicas = without_us(us, old, &brokers, number);
+                let replicas = without_us(us, old_replicas, &brokers, number);
                 warn!(
                     topic = %partition.topic, partition = partition.partition, ?replicas,
                     "new partition was placed on truemirror: it is moved to real brokers"
                 );
-                let is_empty = old.len() == 1;
+                let is_empty = old_replicas.len() == 1;
                 Move { replicas, is_empty }
             });
             if planned.is_empty {
-                empty.push(partition.clone());
+                empty_partitions.push(partition.clone());
             }
             // Kafka does not end a move with the election, but with the next request for it.
-            assigned.push((partition, Some(planned.replicas.clone())));
+            targets.push((partition, Some(planned.replicas.clone())));
         }
 
-        let refusals = self.replicas.assign(assigned).await?;
+        let refusals = self.replicas.assign(targets).await?;
         // An unclean election loses nothing here, because these partitions have never had a record.
-        if !empty.is_empty() {
-            self.replicas.elect(Election::Unclean, &empty).await?;
+        if !empty_partitions.is_empty() {
+            self.replicas
+                .elect(Election::Unclean, &empty_partitions)
+                .await?;
         }
 
         Err(TakeoverError::Passing(match refusals.first() {
             Some((partition, refusal)) => {
                 format!("the destination refuses to move {partition}: {refusal}")
             }
-            None => format!("the move of {first} away from broker {us} has not ended"),
+            None => format!("the move of {first_stray} away from broker {us} has not ended"),
         }))
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct TakenPartition {
     topic_id: TopicId,
     pub(super) task: Task,
     /// The last step that changed something, and when it was taken.
-    taken: Option<(Step, Instant)>,
+    last_step: Option<(Step, Instant)>,
     /// With an outcome, the partition goes back to its real brokers.
     pub(super) outcome: Option<Result<(), TakeoverError>>,
 }
@@ -45,24 +45,29 @@ pub(super) struct TakenPartition {
 /// The reason to take a partition over.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
-    Cut(Planned),
-    /// The log grows behind this end. [`Logs`] has the load.
+    Cut(PlannedCut),
+    /// The log gets a load, which [`Logs`] has.
     Load {
+        /// The epoch of the real leader.
         followed: LeaderEpoch,
+        /// The end of the log before the load.
         end: i64,
     },
     /// An earlier process has left the partition behind.
     Return,
 }
 
-/// The log that the followers shall have, and how its leader has it now.
+/// A cut of one log.
 #[derive(Clone, Debug)]
-pub(super) struct Planned {
+pub(super) struct PlannedCut {
+    /// The log that the followers shall have.
     pub(super) log: CutLog,
+    /// The epoch of the real leader.
     pub(super) followed: LeaderEpoch,
     pub(super) cut: Cut,
-    /// The followers do not learn of the cut while this is not `Off`.
-    pub(super) unchecked: Tiering,
+    /// The tiered storage whose uploads are still to be checked. The followers do not learn of the
+    /// cut until this is `Off`.
+    pub(super) unchecked_tiering: Tiering,
 }
 
 impl TakenPartition {
@@ -72,7 +77,7 @@ impl TakenPartition {
             topic_id,
             outcome: matches!(task, Task::Return).then_some(Ok(())),
             task,
-            taken: None,
+            last_step: None,
         }
     }
 
@@ -83,11 +88,11 @@ impl TakenPartition {
         followed: LeaderEpoch,
         tiering: Tiering,
     ) -> Self {
-        let planned = Planned {
+        let planned = PlannedCut {
             log: CutLog::new(cut.from, last_epoch, followed),
             followed,
             cut: cut.clone(),
-            unchecked: tiering,
+            unchecked_tiering: tiering,
         };
         Self::new(&cut.partition, cut.topic_id, Task::Cut(planned))
     }
@@ -116,13 +121,13 @@ impl TakenPartition {
     }
 
     /// The partition as the cluster shows it; `None` if its topic is gone.
-    pub(super) fn shown<'m>(&self, metadata: &'m Metadata) -> Option<&'m PartitionMetadata> {
+    pub(super) fn find_in<'m>(&self, metadata: &'m Metadata) -> Option<&'m PartitionMetadata> {
         let topic = metadata.topics.get(&self.partition.topic);
         let topic = topic.filter(|topic| topic.topic_id == self.topic_id)?;
         topic.partitions.get(&self.partition.partition)
     }
 
-    /// Where we follow the leader.
+    /// The position at which truemirror fetches from the real leader, to get into the ISR.
     pub(super) const fn followed(&self) -> Option<Followed> {
         let (leader_epoch, end) = match &self.task {
             Task::Cut(planned) => (planned.followed, planned.cut.end),
@@ -137,34 +142,37 @@ impl TakenPartition {
         })
     }
 
+    /// The next change of the partition's replicas. `is_fenced` is about truemirror's broker.
     pub(super) fn step(&self, us: BrokerId, is_fenced: bool, metadata: &Metadata) -> Step {
         let aim = match self.outcome {
             None => Aim::Cut,
             Some(_) => Aim::Return,
         };
+
         // A deleted topic needs nothing more.
-        self.shown(metadata).map_or(Step::Done, |shown| {
-            let shown = Shown {
-                replicas: &shown.replicas,
-                isr: &shown.isr,
-            };
-            next(us, is_fenced, shown, aim)
-        })
+        let Some(listed) = self.find_in(metadata) else {
+            return Step::Done;
+        };
+        let shown = Shown {
+            replicas: &listed.replicas,
+            isr: &listed.isr,
+        };
+        next(us, is_fenced, shown, aim)
     }
 
     /// The outcome of the task, `elapsed` after its beginning; `None` while it goes on.
-    pub(super) fn finished(
+    pub(super) fn task_outcome(
         &self,
         us: BrokerId,
         logs: &Logs,
         metadata: &Metadata,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
-        let shown = self.shown(metadata);
+        let listed = self.find_in(metadata);
         if self.is_load() {
-            self.load_outcome(logs, shown, elapsed)
+            self.load_outcome(logs, listed, elapsed)
         } else {
-            self.cut_outcome(us, logs, shown, elapsed)
+            self.cut_outcome(us, logs, listed, elapsed)
         }
     }
 
@@ -172,11 +180,11 @@ impl TakenPartition {
         &self,
         us: BrokerId,
         logs: &Logs,
-        shown: Option<&PartitionMetadata>,
+        listed: Option<&PartitionMetadata>,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
-        let mut real_brokers = shown
-            .map(|shown| shown.replicas.clone())
+        let mut real_brokers = listed
+            .map(|listed| listed.replicas.clone())
             .unwrap_or_default();
         real_brokers.retain(|id| *id != us);
         if !real_brokers.is_empty() && logs.is_cut_at(self.key(), &real_brokers) {
@@ -193,11 +201,11 @@ impl TakenPartition {
     fn load_outcome(
         &self,
         logs: &Logs,
-        shown: Option<&PartitionMetadata>,
+        listed: Option<&PartitionMetadata>,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
         let partition = &self.partition;
-        if shown.is_none() {
+        if listed.is_none() {
             let message = format!("the destination does not list {partition} any more");
             return Some(Err(TakeoverError::Passing(message)));
         }
@@ -206,15 +214,16 @@ impl TakenPartition {
         let outcome = logs
             .outcome(self.key(), elapsed > SERVE_LIMIT)
             .or(overdue)?;
-        Some(outcome.map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))))
+        Some(outcome.map_err(|reason| TakeoverError::at(partition, reason)))
     }
 
-    /// Keeps the first outcome, and serves the log no more. A consumer that we still answered would
-    /// stay with us.
+    /// Keeps the first outcome, and stops serving the log. A consumer that still got responses from
+    /// truemirror would not look for the real leader.
     pub(super) fn end(&mut self, outcome: Result<(), TakeoverError>, logs: Option<&Logs>) {
         if self.outcome.is_some() {
             return;
         }
+
         self.outcome = Some(outcome);
         if let Some(logs) = logs {
             logs.close(self.key());
@@ -223,34 +232,36 @@ impl TakenPartition {
 
     /// True if the request that gives the partition back was sent.
     pub(super) const fn is_returned(&self) -> bool {
-        matches!(self.taken, Some((Step::Return(_), _)))
+        matches!(self.last_step, Some((Step::Return(_), _)))
     }
 
-    /// The real brokers, if the last request has cancelled our joining.
-    pub(super) fn cancelled(&self) -> Option<Vec<BrokerId>> {
-        match &self.taken {
-            Some((Step::Cancel(real), _)) => Some(real.clone()),
+    /// The real brokers, if the last request has cancelled the reassignment that adds truemirror.
+    pub(super) fn brokers_after_cancel(&self) -> Option<Vec<BrokerId>> {
+        match &self.last_step {
+            Some((Step::Cancel(real_brokers), _)) => Some(real_brokers.clone()),
             _ => None,
         }
     }
 
     /// True if the partition needs nothing more than this step.
     pub(super) fn is_settled(&self, step: &Step) -> bool {
-        // Metadata without us can be older than our joining.
-        let joins =
-            matches!(&self.taken, Some((Step::Assign(_), at)) if at.elapsed() < METADATA_LAG);
-        self.outcome.is_some() && !joins && matches!(step, Step::Done | Step::Incomplete(_))
+        // Metadata without truemirror can be older than the reassignment that adds it.
+        let is_joining =
+            matches!(&self.last_step, Some((Step::Assign(_), at)) if at.elapsed() < METADATA_LAG);
+        self.outcome.is_some() && !is_joining && matches!(step, Step::Done | Step::Incomplete(_))
     }
 
-    /// True if the step is due: it is new, or had no effect for a while.
-    pub(super) fn is_due(&mut self, step: &Step) -> bool {
-        let is_known = self
-            .taken
+    /// Notes the step as taken and returns true, unless the same step was taken a moment ago.
+    pub(super) fn begin_step(&mut self, step: &Step) -> bool {
+        let was_just_taken = self
+            .last_step
             .as_ref()
-            .is_some_and(|(taken, at)| taken == step && at.elapsed() < REPEAT_AFTER);
-        if !is_known {
-            self.taken = Some((step.clone(), Instant::now()));
+            .is_some_and(|(last, at)| last == step && at.elapsed() < REPEAT_AFTER);
+        if was_just_taken {
+            return false;
         }
-        !is_known
+
+        self.last_step = Some((step.clone(), Instant::now()));
+        true
     }
 }

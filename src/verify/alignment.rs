@@ -110,7 +110,7 @@ enum AlignError {
 }
 
 /// Ends the comparison if there is a `failure`.
-fn ensure(failure: Option<AlignFailure>) -> Result<(), AlignError> {
+fn fail_on(failure: Option<AlignFailure>) -> Result<(), AlignError> {
     failure.map_or(Ok(()), |failure| Err(AlignError::Differs(failure)))
 }
 
@@ -137,10 +137,8 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
         Err(Unreadable(message)) => return Alignment::Unavailable(message),
     };
 
-    match request
-        .first_cause(failure, bounds.destination_log_start_offset)
-        .await
-    {
+    let cause = request.first_cause(failure, bounds.destination_log_start_offset);
+    match cause.await {
         Ok(failure) => Alignment::Stop(failure),
         Err(error) => Alignment::Unavailable(chain(&error).to_string()),
     }
@@ -171,7 +169,8 @@ impl Request {
             }));
         }
 
-        // Consumers see nothing of the stop's control records, so the comparison ends in front of them.
+        // Consumers see nothing of the stop's control records, so the comparison ends in front of
+        // them.
         let shorter = Self {
             destination_log_end_offset: source_end,
             ..self.clone()
@@ -260,16 +259,16 @@ impl Request {
 
         let copy = &self.sides.destination;
         let options = self.sides.options;
-        let at = |index| TopicPartition::new(&copy.partition.topic, index);
-        let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
+        let partition_at = |index| TopicPartition::new(&copy.partition.topic, index);
+        let names: Vec<_> = stopped
+            .iter()
+            .map(|(index, _)| partition_at(*index))
+            .collect();
         let mut ends_by_partition = read_ends(&copy.cluster, &names, &options).await;
 
         for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
-            let Some(ends) = ends_by_partition
-                .remove(&name)
-                .transpose()
-                .map_err(Unreadable)?
-            else {
+            let ends = ends_by_partition.remove(&name).transpose();
+            let Some(ends) = ends.map_err(Unreadable)? else {
                 continue;
             };
             let written = ends.log_start.max(*stopped_end)..ends.high_watermark;
@@ -361,7 +360,7 @@ impl Request {
         }
 
         if !is_proved {
-            ensure(self.judge_uncompared(&ends).await?)?;
+            fail_on(self.judge_uncompared(&ends).await?)?;
         }
         Ok(agreed)
     }
@@ -393,9 +392,9 @@ impl Request {
             return Ok(kept);
         }
 
-        let stable = self.source_last_stable_offset().await?;
+        let last_stable = self.source_last_stable_offset().await?;
         for transaction in left_out {
-            if transaction.first_offset < stable {
+            if transaction.first_offset < last_stable {
                 let range = transaction.first_offset..transaction.first_offset.saturating_add(1);
                 let mut reader = self.sides.source.read(range, true);
                 if reader.next().await?.is_some_and(|batch| batch.is_aborted) {
@@ -530,7 +529,7 @@ impl Request {
 
         let mut ownership = self.ownership();
         for batch in &window.batches {
-            ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
+            fail_on(ownership.see(batch.base_offset, batch.producer_id).err())?;
         }
 
         // An earlier stop can have left out a transaction below the window, which the source has
@@ -586,7 +585,7 @@ impl Request {
         let mut compared = self
             .compare_logs(self.zip(from, 0), compacted_below)
             .await?;
-        ensure(self.lacking_for_good(&mut compared).await?)?;
+        fail_on(self.lacking_for_good(&mut compared).await?)?;
         Ok(compared)
     }
 
@@ -625,7 +624,7 @@ impl Request {
             if step == ZipEvent::Batch(DESTINATION)
                 && let Some(batch) = logs.zip.batch(DESTINATION)
             {
-                ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
+                fail_on(ownership.see(batch.base_offset, batch.producer_id).err())?;
             }
             compared.take(&logs.zip, step);
         }

@@ -229,8 +229,8 @@ impl PartitionCheck {
         let is_own_retention = |log_start: &i64| *log_start <= self.shared.removable_below();
         if let Some(log_start) = plan.late_start.filter(is_own_retention) {
             report.notes.push(format!(
-                "the destination's log starts at {log_start}: its own retention removed the records \
-                 below while it was not mirrored"
+                "the destination's log starts at {log_start}: its own retention removed the \
+                 records below while it was not mirrored"
             ));
         } else if let Some(log_start) = plan.late_start {
             difference = Some(Difference {

@@ -106,8 +106,8 @@ impl<'s> Pass<'s> {
         let copy = self.sides.destination.read(start..end, self.committed);
         let mut logs = ZipReader::new(self.sides.source.read(start..end, true), [copy]);
 
-        while let Some(step) = logs.next().await? {
-            if let ZipEvent::Batch(log) = step
+        while let Some(event) = logs.next().await? {
+            if let ZipEvent::Batch(log) = event
                 && let Some(batch) = logs.zip.batch(log)
             {
                 match (log, batch.aborts) {
@@ -122,10 +122,8 @@ impl<'s> Pass<'s> {
             let pair = logs.zip.pair(DESTINATION);
             let (source_record, destination_record) = pair.records();
             self.position = pair.offset;
-            let reason = match (
-                comparer.compare(source_record, destination_record),
-                source_record,
-            ) {
+            let mismatch = comparer.compare(source_record, destination_record);
+            let reason = match (mismatch, source_record) {
                 (Some(Mismatch::Parts(parts)), _) => format!("the records differ in: {parts}"),
                 (Some(Mismatch::Only(Side::Source)), _) => MISSING.to_owned(),
                 (Some(Mismatch::Only(Side::Destination)), _) => SURPLUS.to_owned(),

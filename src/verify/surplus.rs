@@ -25,12 +25,12 @@ use super::zip::ZipReader;
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
-    /// The end of the last batch that stays, or the log start. Below the log start if the copy must
-    /// begin lower.
+    /// The offset at which a cut begins: the end of the last batch that stays, or the log start. It
+    /// lies below the log start if the copy must begin lower.
     pub from: i64,
     /// The next offset of the destination's log.
     pub end: i64,
-    /// Records in between.
+    /// The number of records from `from` to `end`.
     pub records: u64,
     /// The first offset that can have a record that the source never had.
     pub own_from: i64,
@@ -140,12 +140,13 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         destination,
     } = *logs;
 
-    let first = source.log_start.max(destination.log_start);
-    let end = source.last_stable.min(destination.last_stable);
+    let overlap_start = source.log_start.max(destination.log_start);
+    let overlap_end = source.last_stable.min(destination.last_stable);
     let cleaning = read_cleaning(logs).await?;
 
-    // In a compacted log, no difference shows that a side has lost its tail and got other records.
-    let common_end = if first < cleaning.compacted_below {
+    // In a compacted log a side can have lost its tail and got other records, and no difference
+    // shows it. So only the leader epochs tell how far the earlier copy still holds.
+    let common_end = if overlap_start < cleaning.compacted_below {
         logs.copied_end().await?
     } else {
         shared.below
@@ -153,32 +154,37 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     // Aborted records are a difference only among the offsets that the mirror wrote.
     let committed = shared
         .running()
-        .is_none_or(|turn| first < turn.written_from);
+        .is_none_or(|turn| overlap_start < turn.written_from);
     let rules = Rules {
         shared,
         compacted_below: cleaning.compacted_below,
         common_end,
         ..Rules::default()
     };
-    let compared = compare_overlap(sides, first..end, committed, rules).await?;
+    let compared = compare_overlap(sides, overlap_start..overlap_end, committed, rules).await?;
     let outcome = compared.outcome();
 
-    // Without its end, a transaction would stay open for ever.
-    let mut from = outcome.cut.unwrap_or(end).min(destination.last_stable);
+    // The records that stay must keep the markers of their transactions, or these would stay open
+    // for ever.
+    let mut from = outcome
+        .cut
+        .unwrap_or(overlap_end)
+        .min(destination.last_stable);
     if !outcome.is_proved
         && let Some(offset) = logs.own_from().await?
     {
         from = from.min(offset);
     }
-    let whole = &(destination.log_start..destination.high_watermark);
-    let cut = transactions_start(sides, whole, from).await?;
+
+    let whole_log = &(destination.log_start..destination.high_watermark);
+    let cut = transactions_start(sides, whole_log, from).await?;
     let mut surplus = Surplus {
         own_from: from,
-        ..count_from(sides, whole, cut).await?
+        ..count_from(sides, whole_log, cut).await?
     };
 
-    // Logs that part before their first equal record may also have differed at the offsets that the
-    // destination has removed.
+    // Logs that differ before their first equal record may also have differed at the offsets that
+    // the destination has removed.
     let removed = source.log_start..destination.log_start.min(source.high_watermark);
     let is_unrelated = !shared.from_destination && !outcome.is_proved && surplus.from < surplus.end;
     let removable_below = with_removed_stop(sides, shared, removed.clone())
@@ -192,19 +198,19 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         // take them.
         return Ok(Surplus {
             own_from: surplus.own_from,
-            ..count_from(sides, whole, source.log_start).await?
+            ..count_from(sides, whole_log, source.log_start).await?
         });
     }
 
     // The whole log must go if its cleaner has removed records that only the end has replaced.
     if let Some(guarantees) = cleaning.guarantees
-        && first < surplus.from
+        && overlap_start < surplus.from
     {
         let beginning = Beginning {
             guarantees,
             sides,
             replicas: &read_replicas(sides).await?,
-            range: first..surplus.from,
+            range: overlap_start..surplus.from,
             source_end: source.last_stable,
             committed,
         };
@@ -217,7 +223,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
                 // them.
                 own_from: own_from.max(copied_end).min(from),
                 is_cleaned: true,
-                ..count_from(sides, whole, whole.start).await?
+                ..count_from(sides, whole_log, whole_log.start).await?
             };
         }
     }
@@ -235,7 +241,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         surplus = Surplus {
             own_from,
             is_cleaned: true,
-            ..count_from(sides, whole, whole.start).await?
+            ..count_from(sides, whole_log, whole_log.start).await?
         };
     }
     Ok(surplus)
@@ -250,15 +256,15 @@ async fn compare_overlap(
     mut rules: Rules,
 ) -> Result<Comparison, Unread> {
     let below = rules.common_end;
-    let window_start = Shared {
+    let common = Shared {
         below,
         ..rules.shared
-    }
-    .compared_from(overlap.start, overlap.end);
+    };
+    let window_start = common.compared_from(overlap.start, overlap.end);
     let window = window_start..overlap.end;
 
-    let copy = sides.destination.read(window.clone(), committed);
-    let mut start = proof_start(copy, below)
+    let destination_reader = sides.destination.read(window.clone(), committed);
+    let mut start = proof_start(destination_reader, below)
         .await
         .map_err(Unread::destination)?;
     if !rules.shared.from_destination {
@@ -281,8 +287,9 @@ async fn compare_overlap(
     compare(sides, overlap, committed, rules).await
 }
 
-/// The whole of a log that ends with a hole, because no reader gets to its end. The cleaner can
-/// remove the last batch that was to stay, in the moment before a cut.
+/// For a log that ends with a hole, the whole log is the surplus, because no reader gets to its
+/// end. Such a hole appears if the cleaner removes the last batch that was to stay, in the moment
+/// before a cut.
 async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,
     mut error: NoSurplus,
@@ -294,21 +301,21 @@ async fn whole_log_with_hole(
         .hole_from
         .filter(|at| *at < logs.destination.high_watermark)
     {
-        let readable = hole_start(logs.sides, start, in_hole).await?;
-        logs.destination.high_watermark = readable;
-        logs.destination.last_stable = logs.destination.last_stable.min(readable);
+        let readable_end = hole_start(logs.sides, start, in_hole).await?;
+        logs.destination.high_watermark = readable_end;
+        logs.destination.last_stable = logs.destination.last_stable.min(readable_end);
 
         match search(&logs).await {
             Ok(surplus) => {
                 return Ok(Surplus {
                     end,
-                    own_from: if surplus.own_from < readable {
+                    own_from: if surplus.own_from < readable_end {
                         surplus.own_from
                     } else {
                         end
                     },
                     is_cleaned: true,
-                    ..count_from(logs.sides, &(start..readable), start).await?
+                    ..count_from(logs.sides, &(start..readable_end), start).await?
                 });
             }
             Err(earlier) => error = earlier,
@@ -317,9 +324,9 @@ async fn whole_log_with_hole(
     Err(error)
 }
 
-/// The first offset of the hole at the end of the destination's log. A search can begin to read
-/// anywhere `in_hole`, and each such read waits until its time limit. A read from `start` waits at
-/// most once.
+/// The first offset of the hole at the end of the destination's log; `in_hole` is any offset of
+/// it. Reads from `start` on, because each read that begins in the hole waits until its time limit,
+/// and this read waits at most once.
 async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSurplus> {
     let mut reader = sides.destination.read(start..in_hole, false);
     loop {
@@ -344,9 +351,9 @@ struct Cleaning {
 }
 
 async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
-    let at = async |side| logs.sides.compaction(side).await.map_err(NoSurplus::new);
-    let source = at(Side::Source).await?;
-    let destination = at(Side::Destination).await?;
+    let guarantees_at = async |side| logs.sides.compaction(side).await.map_err(NoSurplus::new);
+    let source = guarantees_at(Side::Source).await?;
+    let destination = guarantees_at(Side::Destination).await?;
     let compacted_below = logs.sides.compacted_below(source.is_some());
 
     // The configs of an earlier compaction are unknown, so it guarantees nothing.
@@ -434,12 +441,12 @@ async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64
     while end > log_start {
         let start = end.saturating_sub(width).max(log_start);
         let mut reader = sides.destination.read(start..end, false);
-        let mut last = None;
+        let mut last_end = None;
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
-            last = Some(batch.end_offset);
+            last_end = Some(batch.end_offset);
         }
-        if let Some(last) = last {
-            return Ok(last.min(from));
+        if let Some(last_end) = last_end {
+            return Ok(last_end.min(from));
         }
         end = start;
         width = width.saturating_mul(2);

@@ -147,20 +147,24 @@ impl<'a> Uncompared<'a> {
 
         // A binary search for the end of the epoch. The first probe is at the last offset, which
         // settles the usual case.
-        let mut kept = ends.log_start;
-        let mut lost = end;
+        let mut kept_end = ends.log_start;
+        let mut lost_from = end;
         let mut start = end.saturating_sub(1);
-        while kept < lost {
-            let reader = self.sides.log(side).read(start..lost, false);
+        while kept_end < lost_from {
+            let reader = self.sides.log(side).read(start..lost_from, false);
             let batch = reader.sparing().next().await;
             match batch.map_err(|error| Unread { side, error })? {
                 Some(batch) if batch.leader_epoch <= history.source_epoch => {
-                    kept = batch.end_offset.min(lost);
+                    kept_end = batch.end_offset.min(lost_from);
                 }
-                _ => lost = start,
+                _ => lost_from = start,
             }
-            start = kept.midpoint(lost);
+            start = kept_end.midpoint(lost_from);
         }
-        Ok(if kept > ends.log_start { kept } else { 0 })
+        Ok(if kept_end > ends.log_start {
+            kept_end
+        } else {
+            0
+        })
     }
 }

@@ -21,7 +21,7 @@ use truemirror_wire::schema::RecordSlices;
 
 use super::join::Joiner;
 use super::lane::ProduceLane;
-use crate::bulk::{Encoder, Front, bulk_next};
+use crate::bulk::{Encoder, FrontAction, prepare_front};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{LaneKey, PartitionKey};
@@ -108,13 +108,13 @@ pub(super) fn draft(
             continue;
         }
 
-        match bulk_next(partition, memory, broker, encoder, cx, effects) {
-            Front::Plain => {}
-            Front::Later => {
+        match prepare_front(partition, memory, broker, encoder, cx, effects) {
+            FrontAction::Append => {}
+            FrontAction::Postpone => {
                 relisted.push(key);
                 continue;
             }
-            Front::Held => continue,
+            FrontAction::Skip => continue,
         }
 
         if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {

@@ -16,87 +16,89 @@ use crate::partition::{Entry, Partition, Queued};
 
 /// The maximum number of entries in one batch. A queue without holes is searched this far for each
 /// request.
-const ENTRIES: usize = 4_096;
+const MAX_ENTRIES: usize = 4_096;
 
-/// The action of a lane for the front of a queue.
+/// What a lane does with the first entry of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Front {
-    /// It appends the entry as usual.
-    Plain,
-    /// It comes back to the partition with its next request.
-    Later,
-    /// Nothing. A response or the next tick lists the partition again.
-    Held,
+pub(crate) enum FrontAction {
+    /// The lane appends the entry as usual.
+    Append,
+    /// The lane comes back to the partition with its next request.
+    Postpone,
+    /// The lane leaves the partition out. A response or the next tick lists it again.
+    Skip,
 }
 
 /// Prepares the front of the queue for the next request.
-pub(crate) fn bulk_next(
+pub(crate) fn prepare_front(
     partition: &mut Partition,
     memory: &mut Memory,
     broker: BrokerId,
     encoder: &mut Encoder,
     cx: &Context,
     effects: &mut Effects,
-) -> Front {
+) -> FrontAction {
     let bounds = match partition.bulk().gate() {
-        Gate::Open => return Front::Plain,
-        Gate::Shut => return Front::Held,
-        Gate::Closing { offset } => return close(partition, offset, cx, effects),
+        Gate::Open => return FrontAction::Append,
+        Gate::Shut => return FrontAction::Skip,
+        Gate::Closing { offset } => return close_segment(partition, offset, cx, effects),
         Gate::Bulk(bounds) => bounds,
     };
     let queue = partition.queue();
     let machine = partition.machine();
     let Some(first_offset) = machine.cursor() else {
-        return Front::Held;
+        return FrontAction::Skip;
     };
 
-    let plain = match queue.next_span() {
-        Some(span) if bounds.admit(span.end_offset, span.max_timestamp) => Front::Plain,
-        Some(_) | None => Front::Held,
+    let without_fillers = match queue.next_span() {
+        Some(span) if bounds.admit(span.end_offset, span.max_timestamp) => FrontAction::Append,
+        Some(_) | None => FrontAction::Skip,
     };
     let is_encoded = matches!(queue.front(), Some(Entry::Batch(first)) if first.fillers > 0);
-    let count = fillable(partition, bounds, cx.may_join(&partition.name().topic));
+    let may_join = cx.may_join(&partition.name().topic);
+    let entry_count = count_fillable_entries(partition, bounds, may_join);
     let is_hole = |entry: &Entry| matches!(entry, Entry::Hole(_));
-    if is_encoded || !queue.entries().take(count).any(is_hole) {
-        return plain;
+    if is_encoded || !queue.entries().take(entry_count).any(is_hole) {
+        return without_fillers;
     }
 
-    let continues = queue.front().map(Entry::first_offset) == Some(first_offset);
-    if !continues || machine.in_flight() > 0 || !may_fill(partition, cx) {
-        return Front::Held;
+    let is_at_cursor = queue.front().map(Entry::first_offset) == Some(first_offset);
+    if !is_at_cursor || machine.in_flight() > 0 || !may_fill(partition, cx) {
+        return FrontAction::Skip;
     }
 
     let options = FillOptions {
         first_offset,
         batch_bytes: machine.config().max_batch_bytes,
     };
-    let filled = match encoder.next(partition, options, count, broker, memory, effects) {
-        Encoding::Waiting => return Front::Later,
-        Encoding::Running => return Front::Held,
+    let filled = match encoder.next(partition, options, entry_count, broker, memory, effects) {
+        Encoding::Waiting => return FrontAction::Postpone,
+        Encoding::Running => return FrontAction::Skip,
         Encoding::Done(filled) => filled,
     };
     let Some(filled) = filled else {
         if queue.next_hole().is_some() {
             refused(partition, "no filler fits into max.message.bytes", cx);
         }
-        return plain;
+        return without_fillers;
     };
 
     let held = Arc::new(memory.hold(broker, filled.batch.bytes.len()));
     let mut queued = Queued::new(filled.batch, held);
-    // The machine takes the refusal of a single batch for the fault of a record, and fails.
+    // The append machine blames a record if a single batch is refused, and fails the partition. So
+    // a batch with fillers always counts as several.
     queued.span.batches = filled.batches.max(2);
     queued.fillers = filled.fillers;
     partition.queue_mut().replace_front(queued);
-    Front::Plain
+    FrontAction::Append
 }
 
 /// The number of entries that the next batch can have. They end with a batch of the source, or with
 /// the last hole of the fill behind such a batch. So a record follows or accompanies all fillers,
 /// and the cleaner leaves no empty batch at the end of a segment.
-fn fillable(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
+fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     let mut count = 0;
-    for (index, entry) in partition.queue().entries().take(ENTRIES).enumerate() {
+    for (index, entry) in partition.queue().entries().take(MAX_ENTRIES).enumerate() {
         let Entry::Batch(Queued { span, .. }) = entry else {
             continue;
         };
@@ -112,25 +114,34 @@ fn fillable(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     count
 }
 
-/// The next owner could not tell a filled gap from a hole, so the gap is recorded first.
+/// True if this process may append fillers. A gap is recorded first, because the next owner could
+/// not tell a filled gap from a hole.
 fn may_fill(partition: &Partition, cx: &Context) -> bool {
     cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap()
 }
 
-/// With `segment.ms=1` every append makes a segment. So a hole gets only one control record here.
-fn close(partition: &mut Partition, offset: i64, cx: &Context, effects: &mut Effects) -> Front {
+/// Lets only the append at `offset` through, which closes the segment. With `segment.ms=1` every
+/// append makes a segment, so a hole gets only one control record here.
+fn close_segment(
+    partition: &mut Partition,
+    offset: i64,
+    cx: &Context,
+    effects: &mut Effects,
+) -> FrontAction {
     if partition.machine().cursor() != Some(offset) {
-        return Front::Held;
+        return FrontAction::Skip;
     }
+
     if partition.queue().next_hole().is_none() {
-        return Front::Plain;
+        return FrontAction::Append;
     }
+
     if may_fill(partition, cx) {
         partition.drive(effects, |machine| {
             machine.fill(offset.saturating_add(1), true)
         });
     }
-    Front::Held
+    FrontAction::Skip
 }
 
 /// The destination has refused a batch that may have fillers.

@@ -20,7 +20,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
 use truemirror_wire::reason_text;
 
-pub(super) use self::batches::{Front, bulk_next, refused};
+pub(super) use self::batches::{FrontAction, prepare_front, refused};
 use self::check::{Candidate, check, known_obstacle};
 pub(super) use self::encoder::Encoder;
 use super::context::{Context, TimedCluster};

@@ -23,8 +23,8 @@ impl Partition {
         &mut self.bulk
     }
 
-    /// Decides before the first record whether the partition copies under LOG_TRUNCATION. Only the
-    /// first response shows its holes.
+    /// Notes before the first record whether the partition may get a bulk fill, and so copies in the
+    /// state LOG_TRUNCATION. This is a guess, because only the first response shows the holes.
     pub(crate) fn consider_bulk(&mut self, cx: &Context) {
         if matches!(self.state(), State::Aligning { .. }) {
             let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);
@@ -45,15 +45,15 @@ impl Partition {
             return false;
         }
 
-        let copied = self.machine.acknowledged_end();
-        let first = copied.max(self.logs.source_start.unwrap_or(0));
-        let ahead = Stretch::between(Kind::Holes, first, self.listed_source_end);
+        let copied_end = self.machine.acknowledged_end();
+        let first_uncopied = copied_end.max(self.logs.source_start.unwrap_or(0));
+        let ahead = Stretch::between(Kind::Holes, first_uncopied, self.listed_source_end);
         // In the worst case, every other offset is a hole.
-        let worst = Stretch {
+        let worst_case = Stretch {
             holes: ahead.missing.div_ceil(2),
             ..ahead
         };
-        choose(worst, self.means(cx)) == Way::Bulk
+        choose(worst_case, self.means(cx)) == Way::Bulk
     }
 
     /// True if a bulk fill may have a task.
@@ -82,8 +82,8 @@ impl Partition {
         }
 
         let task = self.next_bulk_task(cx);
-        // A queue behind a shut gate is dropped, and is not fetched again. But only a fetch can
-        // name the goal.
+        // The queue was dropped while the gate was shut, so the partition fetches again when it
+        // opens. It also fetches while the source's ends are unknown, which the fill needs.
         let has_opened = was_shut && self.bulk.gate() != Gate::Shut;
         if has_opened || self.logs.source_ends.is_none() {
             self.queue.end_stall();
@@ -123,9 +123,10 @@ impl Partition {
             Entry::Hole(hole) => Some(hole.end_offset),
             Entry::Batch(_) => None,
         });
-        let passed_end = hole_ends
+        let end_of_leading_holes = hole_ends
             .last()
             .unwrap_or_else(|| machine.acknowledged_end());
+        let topic_identity = sight(self.destination_topic_id, Some(current_topic_id), 0);
 
         let inputs = BulkInputs {
             now: Instant::now(),
@@ -135,8 +136,7 @@ impl Partition {
             may_write: self.recorded.is_settled() && cx.ownership.holds(&self.name),
             is_allowed: means.method == Method::Append,
             is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == Way::Bulk),
-            is_same_topic: sight(self.destination_topic_id, Some(current_topic_id), 0)
-                == TopicIdentity::Same,
+            is_same_topic: topic_identity == TopicIdentity::Same,
             start: self.logs.destination_start.unwrap_or(0),
             copied: machine.is_positioned().then(|| machine.acknowledged_end()),
             is_drained: self.is_drained(),
@@ -151,7 +151,7 @@ impl Partition {
                 Entry::Batch(queued) => Some(queued.span),
                 Entry::Hole(_) => None,
             }),
-            is_exhausted: source_end.is_some_and(|end| end <= passed_end)
+            is_exhausted: source_end.is_some_and(|end| end <= end_of_leading_holes)
                 || self.queue.reading().blocked().is_some(),
             isr: metadata
                 .map(|partition| partition.isr.as_slice())
@@ -163,7 +163,7 @@ impl Partition {
         self.bulk.next(&inputs)
     }
 
-    /// Why control records fill the holes, while they are slow.
+    /// Why the partition gets no bulk fill, if that makes its present holes slow to fill.
     pub(crate) fn bulk_obstacle(&self, cx: &Context) -> Option<&str> {
         let obstacle = self.bulk.obstacle()?;
         if !self.state().copies() {

@@ -2,23 +2,54 @@
 //! would give them, with the holes left in. Must not fetch, nor wait.
 
 use std::collections::VecDeque;
+use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::partition::Reading;
 use truemirror_domain::records::aborted::Aborted;
-use truemirror_domain::records::plan::{Action, Seen, plan};
+use truemirror_domain::records::plan::{Action, PlanFailure, Seen, plan};
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, Sequence};
 use truemirror_wire::batch::{ProducerStamp, RawBatch, rewrite_for_follower};
-use truemirror_wire::encode::{BatchOptions, encode_raw_batch};
+use truemirror_wire::encode::{BatchOptions, EncodeError, encode_raw_batch};
 use truemirror_wire::fillers::{FILLER_TIME, has_fillers};
-use truemirror_wire::recode::{Piece, RecodeLimits, recode};
-use truemirror_wire::records::{Record, is_abort_marker};
+use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
+use truemirror_wire::records::{Record, RecordsError, is_abort_marker};
 
 use crate::response::Served;
 
 /// A follower appends a chunk to one segment, and the index of a segment has offsets of 31 bits.
 const CHUNK_OFFSETS: i64 = (1 << 31) - 2;
+
+/// Why a batch of the source cannot go into a chunk.
+#[derive(Debug)]
+pub(super) enum ChunkError {
+    UnreadableMarker(RecordsError),
+    Plan(PlanFailure),
+    SourceHasFillers,
+    Recode(RecodeError),
+    Encode(EncodeError),
+    TooLarge { offset: i64, size: usize },
+}
+
+impl fmt::Display for ChunkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UnreadableMarker(error) => write!(f, "{}", chain(error)),
+            Self::Plan(failure) => write!(f, "{failure}"),
+            Self::SourceHasFillers => {
+                f.write_str("the source still has the fillers of another mirror")
+            }
+            Self::Recode(error) => write!(f, "{}", chain(error)),
+            Self::Encode(error) => write!(f, "{}", chain(error)),
+            Self::TooLarge { offset, size } => write!(
+                f,
+                "the batch at offset {offset} has {size} bytes, more than max.message.bytes of \
+                 the destination topic allows"
+            ),
+        }
+    }
+}
 
 /// The chunks of one partition, from the end of its copy on.
 #[derive(Debug)]
@@ -85,7 +116,7 @@ impl Chunks {
         &mut self,
         batches: &[RawBatch],
         aborted: Vec<(ProducerId, i64)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChunkError> {
         let outcome = self.add_visible(batches, aborted);
         // A slice would keep the whole response in memory.
         self.close();
@@ -96,12 +127,12 @@ impl Chunks {
         &mut self,
         batches: &[RawBatch],
         aborted: Vec<(ProducerId, i64)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChunkError> {
         let mut seen = Vec::with_capacity(batches.len());
         for batch in batches {
             let abort_marker = !aborted.is_empty()
                 && is_abort_marker(batch, self.limits.decompressed_bytes)
-                    .map_err(|error| chain(&error).to_string())?;
+                    .map_err(ChunkError::UnreadableMarker)?;
             seen.push(Seen {
                 header: &batch.header,
                 abort_marker,
@@ -119,21 +150,22 @@ impl Chunks {
                 }
             }
         }
-        failure.map_or(Ok(()), |failure| Err(failure.to_string()))
+        failure.map_or(Ok(()), |failure| Err(ChunkError::Plan(failure)))
     }
 
-    /// Unlike a leader, a follower takes a batch that lacks offsets.
-    fn add_from_reading(&mut self, batch: &RawBatch) -> Result<(), String> {
+    /// Adds the records of the batch from the reading position on. The batch keeps its holes, because
+    /// a follower, unlike a leader, takes a batch that lacks offsets.
+    fn add_from_reading(&mut self, batch: &RawBatch) -> Result<(), ChunkError> {
         let header = &batch.header;
         if has_fillers(batch, self.reading.offset) {
-            return Err("the source still has the fillers of another mirror".to_owned());
+            return Err(ChunkError::SourceHasFillers);
         }
         if header.base_offset >= self.reading.offset && !header.has(BatchHeader::LOG_APPEND_TIME) {
             return self.add(batch);
         }
 
         let pieces = recode(batch, self.reading.offset, self.limits);
-        for piece in pieces.map_err(|error| chain(&error).to_string())? {
+        for piece in pieces.map_err(ChunkError::Recode)? {
             if let Piece::Batch(piece) = piece {
                 self.add(&piece)?;
             }
@@ -151,7 +183,7 @@ impl Chunks {
 
     /// Ends the hole behind the last batch with a control record. A log ends only behind a batch,
     /// and kafka-go misreads a log that ends with an empty batch.
-    pub(super) fn end_hole(&mut self) -> Result<(), String> {
+    pub(super) fn end_hole(&mut self) -> Result<(), ChunkError> {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
         }
@@ -174,12 +206,12 @@ impl Chunks {
         };
 
         let batch = encode_raw_batch(&[abort], offset, &options);
-        self.add(&batch.map_err(|error| chain(&error).to_string())?)?;
+        self.add(&batch.map_err(ChunkError::Encode)?)?;
         self.close();
         Ok(())
     }
 
-    fn add(&mut self, batch: &RawBatch) -> Result<(), String> {
+    fn add(&mut self, batch: &RawBatch) -> Result<(), ChunkError> {
         let header = &batch.header;
         let offset = header.base_offset;
         let end_offset = header.end_offset();
@@ -187,10 +219,7 @@ impl Chunks {
 
         // A follower checks no size, but fails for a batch that is larger than a segment.
         if size > self.limits.batch_bytes {
-            return Err(format!(
-                "the batch at offset {offset} has {size} bytes, more than max.message.bytes of \
-                 the destination topic allows"
-            ));
+            return Err(ChunkError::TooLarge { offset, size });
         }
 
         let is_full = |chunk: &OpenChunk| {
@@ -379,7 +408,7 @@ mod tests {
         let large: Vec<i64> = (10..110).collect();
         let mut chunks = chunks(0, 1 << 20);
         let taken = chunks.take(&[batch(&[5], 0), batch(&large, 0)], Vec::new());
-        assert!(taken.unwrap_err().contains("max.message.bytes"));
+        assert!(taken.unwrap_err().to_string().contains("max.message.bytes"));
         assert_eq!(served(&mut chunks).concat().len(), 1);
     }
 }

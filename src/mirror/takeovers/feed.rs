@@ -2,6 +2,7 @@
 //! not lead, nor repair an error: a feed ends, and the append path finds the error again.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,11 +21,13 @@ use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
-use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
+use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
 use truemirror_takeover::Chunk;
+use truemirror_wire::batch::BatchError;
+use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::recode::RecodeLimits;
 
-use super::chunks::Chunks;
+use super::chunks::{ChunkError, Chunks};
 use crate::context::Context;
 use crate::partition::{Partition, RecordsOrder};
 use crate::rate_limit::SharedPace;
@@ -53,13 +56,59 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 /// The fetchers of the append path count their lanes from 1.
 const LANE: Lane = Lane::Fetch(0);
 
+/// Why a Fetch has no response. All feeds of the request get this error.
+#[derive(Clone, Debug)]
+pub(super) enum NoResponse {
+    Failed(Arc<FetchError>),
+    TimedOut(BrokerId),
+}
+
+/// Why a feed ends before the end of the source's log.
+#[derive(Debug)]
+pub(super) enum FeedError {
+    NoResponse(NoResponse),
+    LeftOut,
+    Refused { offset: i64, code: ErrorCode },
+    Diverged { offset: i64 },
+    Damaged(BatchError),
+    Chunk(ChunkError),
+}
+
+impl fmt::Display for FeedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoResponse(NoResponse::Failed(error)) => write!(f, "source: {}", chain(&**error)),
+            Self::NoResponse(NoResponse::TimedOut(broker)) => write!(
+                f,
+                "source broker {broker} has not responded to a Fetch within {FETCH_TIMEOUT:?}"
+            ),
+            Self::LeftOut => f.write_str("the source has left the partition out of its response"),
+            Self::Refused { offset, code } => write!(
+                f,
+                "the source refuses a Fetch at offset {offset} with {code}"
+            ),
+            Self::Diverged { offset } => {
+                write!(f, "the source's log differs from offset {offset} on")
+            }
+            Self::Damaged(error) => write!(f, "{}", chain(error)),
+            Self::Chunk(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+impl From<ChunkError> for FeedError {
+    fn from(error: ChunkError) -> Self {
+        Self::Chunk(error)
+    }
+}
+
 /// The records of one partition during a takeover.
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) partition: TopicPartition,
     /// For each chunk that was passed on, the sum of all batches up to its end.
     pub(super) served: Vec<Served>,
-    pub(super) error: Option<String>,
+    pub(super) error: Option<FeedError>,
     topic_id: TopicId,
     order: RecordsOrder,
     chunks: Chunks,
@@ -134,33 +183,31 @@ impl Feed {
         }
     }
 
-    fn fail(&mut self, error: String) {
+    fn fail(&mut self, error: FeedError) {
         self.error = Some(error);
         self.has_ended = true;
     }
 
     /// Takes the partition's part of a response. Only the partition that `is_first` in the request
     /// is sure to get a batch, if there is one.
-    fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), String> {
+    fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), FeedError> {
         let offset = self.chunks.reading().offset;
         let code = fetched.error_code;
         if !code.is_none() {
-            return Err(format!(
-                "the source refuses a Fetch at offset {offset} with {code}"
-            ));
+            return Err(FeedError::Refused { offset, code });
         }
-        if let Some((_, end)) = fetched.diverging {
-            return Err(format!("the source's log differs from offset {end} on"));
+        if let Some((_, offset)) = fetched.diverging {
+            return Err(FeedError::Diverged { offset });
         }
 
         let until = *self.until.get_or_insert(fetched.last_stable_offset);
         self.chunks.take(&fetched.batches, fetched.aborted)?;
         if let Some(fault) = fetched.fault {
-            return Err(chain(&fault).to_string());
+            return Err(FeedError::Damaged(fault));
         }
 
         let reached = self.chunks.reading().offset;
-        self.has_ended = reached >= until || is_first && reached == offset;
+        self.has_ended = reached >= until || (is_first && reached == offset);
         if !self.has_ended && self.sent_at.elapsed() < LONG_HOLE {
             return Ok(());
         }
@@ -173,10 +220,9 @@ impl Feed {
         }
         let hole = Stretch::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
         if is_only_hole || is_slow(hole, self.order.means) {
-            self.chunks.end_hole()
-        } else {
-            Ok(())
+            self.chunks.end_hole()?;
         }
+        Ok(())
     }
 
     /// Passes the chunks on, as fast as the followers make room for them.
@@ -318,7 +364,7 @@ impl Source {
         &self,
         broker: BrokerId,
         request: Request,
-    ) -> (Result<FetchOutcome, String>, Duration) {
+    ) -> (Result<FetchOutcome, NoResponse>, Duration) {
         let Request { entries, limits } = request;
         let pause = self.fetch_pace.wait().max(self.append_pace.wait());
         if !pause.is_zero() {
@@ -330,10 +376,8 @@ impl Source {
         let fetching =
             Fetcher::without_session().fetch(cluster, broker, LANE, entries, limits, FETCH_TIMEOUT);
         let response = match timeout(FETCH_TIMEOUT, Box::pin(fetching)).await {
-            Ok((_, outcome)) => outcome.map_err(|error| format!("source: {}", chain(&error))),
-            Err(_) => Err(format!(
-                "source broker {broker} has not responded to a Fetch within {FETCH_TIMEOUT:?}"
-            )),
+            Ok((_, outcome)) => outcome.map_err(|error| NoResponse::Failed(Arc::new(error))),
+            Err(_) => Err(NoResponse::TimedOut(broker)),
         };
 
         let took = sent_at.elapsed();
@@ -347,7 +391,7 @@ impl Source {
     /// the request, so the other feeds go to the front of `ready`.
     fn take<'f>(
         &self,
-        response: Result<FetchOutcome, String>,
+        response: Result<FetchOutcome, NoResponse>,
         requested: VecDeque<&'f mut Feed>,
         ready: &mut VecDeque<&'f mut Feed>,
     ) -> Vec<&'f mut Feed> {
@@ -363,10 +407,10 @@ impl Source {
         for (place, feed) in requested.into_iter().enumerate().rev() {
             let offset = feed.chunks.reading().offset;
             let before = feed.chunks.sum();
-            let taken = match by_name
+            let fetched = by_name
                 .as_mut()
-                .map(|by_name| by_name.remove(&feed.partition))
-            {
+                .map(|by_name| by_name.remove(&feed.partition));
+            let taken = match fetched {
                 Ok(Some(fetched)) => {
                     if fetched.error_code.is_none() {
                         self.contact.answered();
@@ -374,8 +418,8 @@ impl Source {
                     feed.take(fetched, place == 0)
                 }
                 Ok(None) if is_throttled => Ok(()),
-                Ok(None) => Err("the source has left the partition out of its response".to_owned()),
-                Err(error) => Err(error.clone()),
+                Ok(None) => Err(FeedError::LeftOut),
+                Err(error) => Err(FeedError::NoResponse(error.clone())),
             };
             if let Err(error) = taken {
                 self.cluster.request_refresh();

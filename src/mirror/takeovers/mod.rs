@@ -579,7 +579,7 @@ async fn lead(
     for feed in feeds {
         if let Some(outcome) = outcomes.get_mut(&feed.partition) {
             outcome.served = feed.served;
-            outcome.source_error = feed.error;
+            outcome.source_error = feed.error.map(|error| error.to_string());
         }
     }
     outcomes

@@ -16,7 +16,7 @@ use truemirror_wire::records::Record;
 use super::comparer::Comparer;
 use super::zip::{DESTINATION, Pair, SOURCE, Zip, ZipEvent};
 
-/// The facts that both logs do not show.
+/// The facts that a comparison needs, and that the logs themselves do not show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
     pub(super) shared: Shared,
@@ -25,7 +25,8 @@ pub(super) struct Rules {
     pub(super) compacted_below: i64,
     /// Both logs had the same records below this offset.
     pub(super) common_end: i64,
-    /// A stop reads uncommitted records at the source, and may have left transactions out.
+    /// True during a stop, which reads uncommitted records at the source, and may have left
+    /// transactions out.
     pub(super) stops: bool,
     /// The destination may have the fillers of a bulk fill, which count as no records.
     pub(super) has_bulk_fillers: bool,
@@ -38,10 +39,10 @@ enum Finding {
     /// A cleaner can have removed the record of one log.
     Cleaned,
     /// The source may never have had the destination's record. A later equal record shows that it
-    /// had. With `by_key`, a later record of the same key is enough for the verdict.
-    Doubtful {
-        by_key: bool,
-    },
+    /// had.
+    Doubtful,
+    /// Like `Doubtful`, but a later record of the same key is also enough for the verdict.
+    DoubtfulKey,
     /// One log has the control record of its stop, and the other has a record.
     AtStop,
     Different,
@@ -54,7 +55,7 @@ impl Rules {
 
     fn judge(self, pair: Pair<'_>) -> Finding {
         let is_compacted = self.is_compacted_at(pair.offset);
-        let (lacking, batch) = match pair.records() {
+        let (lacking_side, batch) = match pair.records() {
             _ if pair.is_equal() => return Finding::Equal,
             (None, _) if is_compacted => (Side::Source, pair.source.batch),
             (_, None) if is_compacted => (Side::Destination, pair.destination.batch),
@@ -63,7 +64,7 @@ impl Rules {
 
         let shared = self.shared;
         let offset = pair.offset;
-        let lacking_side_was_stopped = shared.from_destination == (lacking == Side::Source);
+        let lacking_side_was_stopped = shared.from_destination == (lacking_side == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
         // An owner that never compared the logs can have counted the control record of an earlier
         // owner's stop as copied.
@@ -74,20 +75,21 @@ impl Rules {
             _ if batch.is_some_and(|batch| batch.is_aborted) => Finding::Different,
             Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
             Some(_) if lacking_side_was_stopped && shared.is_of_stop(offset) => Finding::AtStop,
-            _ if lacking == Side::Destination => Finding::Cleaned,
-            _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful { by_key: false },
-            Some(_) if is_unproved => Finding::Doubtful { by_key: false },
+            _ if lacking_side == Side::Destination => Finding::Cleaned,
+            _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful,
+            Some(_) if is_unproved => Finding::Doubtful,
             // The filler can stand for an aborted record: a source that loses the marker of a
             // copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
-            Some(_) if offset >= shared.below => Finding::Doubtful { by_key: true },
+            Some(_) if offset >= shared.below => Finding::DoubtfulKey,
             _ => Finding::Cleaned,
         }
     }
 
     /// The source's leader epoch at the last record that the newest turn has copied.
     fn copied_epoch(self) -> Option<LeaderEpoch> {
-        Some(self.shared.fact?.history.source_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE)
+        let epoch = self.shared.fact?.history.source_epoch;
+        (epoch != LeaderEpoch::NONE).then_some(epoch)
     }
 
     /// True if another mirror has written this filler into the source after the newest turn had
@@ -125,18 +127,18 @@ impl Mismatch {
     }
 
     pub(super) fn failure(&self) -> AlignFailure {
-        let words =
+        let in_words =
             |record: &Option<Record>| record.as_ref().map_or_else(|| "no record".into(), describe);
         AlignFailure::Differs {
             offset: self.offset,
-            source_has: words(&self.records.source),
-            destination_has: words(&self.records.destination),
+            source_has: in_words(&self.records.source),
+            destination_has: in_words(&self.records.destination),
             producer_id: self.producer_id,
         }
     }
 }
 
-/// The results so far.
+/// What the comparison has found so far.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// The first offset at which the logs are not known to have one origin. A truncation cuts here,
@@ -166,7 +168,9 @@ pub(super) struct BatchEnd {
 /// The state of one pass over both logs.
 #[derive(Debug)]
 pub(super) struct Comparison {
+    /// An equal record raises their `common_end`.
     rules: Rules,
+    /// The first difference that no later record can explain.
     difference: Option<Mismatch>,
     /// The first doubt behind the last equal record.
     doubt: Option<Mismatch>,
@@ -202,8 +206,9 @@ impl Comparison {
         &self.outcome
     }
 
-    pub(super) fn take(&mut self, zip: &Zip, step: ZipEvent) {
-        match (step, zip.batch(SOURCE)) {
+    /// Takes the next event of both logs.
+    pub(super) fn take(&mut self, zip: &Zip, event: ZipEvent) {
+        match (event, zip.batch(SOURCE)) {
             (ZipEvent::Batch(SOURCE), Some(batch)) => {
                 self.outcome.last_source_batch = Some(BatchEnd {
                     end_offset: batch.end_offset,
@@ -218,16 +223,17 @@ impl Comparison {
                 }
             }
             (ZipEvent::Pair, _) => {
-                let writer = zip
+                let destination_batch = zip
                     .batch(DESTINATION)
                     .filter(|batch| !batch.records.is_empty());
-                self.take_pair(zip.pair(DESTINATION), writer);
+                self.take_pair(zip.pair(DESTINATION), destination_batch);
             }
             _ => {}
         }
     }
 
-    fn take_pair(&mut self, mut pair: Pair<'_>, writer: Option<&VisibleBatch>) {
+    /// Judges one offset. `written` is the destination's current batch, if that has records.
+    fn take_pair(&mut self, mut pair: Pair<'_>, written: Option<&VisibleBatch>) {
         let rules = self.rules;
         let offset = pair.offset;
 
@@ -240,37 +246,25 @@ impl Comparison {
             bulk_filler.is_some() || copy.batch.is_some_and(|batch| batch.aborts.is_some());
 
         let (source_record, destination_record) = pair.records();
-        if source_record.or(destination_record).is_none() || self.leaves_out(pair) {
+        if source_record.or(destination_record).is_none() || self.note_left_out(pair) {
             return;
         }
 
         let finding = rules.judge(pair);
-        let outcome = &mut self.outcome;
         self.keys.compare(source_record, destination_record);
         if finding == Finding::Equal {
-            // truemirror joins batches, so the rest of one side's batch can be records that the
-            // other side has lost.
-            let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
-            let end = batches.map(|batch| batch.end_offset).min();
-            self.rules.common_end = rules.common_end.max(end.unwrap_or(offset));
-
-            // An equal record shows that the logs have one origin up to here.
-            outcome.is_proved = true;
-            outcome.cut = None;
-            outcome.uncopied = None;
-            self.doubt = None;
-            return;
+            return self.take_equal_pair(pair);
         }
 
+        let outcome = &mut self.outcome;
         if finding != Finding::Cleaned || offset >= rules.common_end {
             outcome.cut.get_or_insert(offset);
         }
-        if rules.shared.from_destination
-            && pair
-                .source
-                .batch
-                .is_some_and(|batch| batch.aborts.is_some())
-        {
+        let source_has_marker = pair
+            .source
+            .batch
+            .is_some_and(|batch| batch.aborts.is_some());
+        if rules.shared.from_destination && source_has_marker {
             outcome.uncopied.get_or_insert(offset);
         }
         outcome.has_filled_record |= is_filled;
@@ -288,17 +282,17 @@ impl Comparison {
         self.doubt.take_if(|doubt| {
             let doubted_key = doubt.records.destination.as_ref().map(|record| &record.key);
             let is_same_key = doubted_key == destination_record.map(|record| &record.key);
-            is_same_key && doubt.finding == Finding::Doubtful { by_key: true }
+            is_same_key && doubt.finding == Finding::DoubtfulKey
         });
 
-        let first = match finding {
+        let first_of_its_kind = match finding {
             Finding::Equal | Finding::Cleaned => return,
-            Finding::Doubtful { .. } => &mut self.doubt,
+            Finding::Doubtful | Finding::DoubtfulKey => &mut self.doubt,
             Finding::AtStop | Finding::Different => &mut self.difference,
         };
 
-        let writer = writer.filter(|batch| batch.end_offset > offset);
-        first.get_or_insert_with(|| Mismatch {
+        let writer = written.filter(|batch| batch.end_offset > offset);
+        first_of_its_kind.get_or_insert_with(|| Mismatch {
             offset,
             records: BySide {
                 source: source_record.cloned(),
@@ -313,9 +307,24 @@ impl Comparison {
         self.is_over = finding == Finding::Different;
     }
 
-    /// True for a record of a transaction in whose place a stop finds a control record, or a hole
-    /// that a takeover has left.
-    fn leaves_out(&mut self, pair: Pair<'_>) -> bool {
+    /// An equal record shows that the logs have one origin up to here, and so ends all doubts.
+    fn take_equal_pair(&mut self, pair: Pair<'_>) {
+        // truemirror joins batches, so the rest of one side's batch can be records that the other
+        // side has lost. Only the batch that ends first counts as common.
+        let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
+        let end = batches.map(|batch| batch.end_offset).min();
+        self.rules.common_end = self.rules.common_end.max(end.unwrap_or(pair.offset));
+
+        self.outcome.is_proved = true;
+        self.outcome.cut = None;
+        self.outcome.uncopied = None;
+        self.doubt = None;
+    }
+
+    /// During a stop: true if the source's record belongs to a transaction that the copy has left
+    /// out, so that the destination has a control record or the hole of a takeover there. Notes the
+    /// transaction.
+    fn note_left_out(&mut self, pair: Pair<'_>) -> bool {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
         let is_left_out = self.rules.stops
             && pair.destination.record.is_none()
