@@ -179,10 +179,12 @@ impl Batches {
             self.stop_at_cut(None);
             return Ok(None);
         };
+
         let counted = usize::try_from(length).map_err(|_| BatchErrorKind::Length { length })?;
         if counted < SMALLEST_LEGACY_LENGTH {
             return Err(BatchErrorKind::Length { length });
         }
+
         // The magic comes before any other check: what the rest means depends on it.
         if let (Ok(_leader_epoch), Ok(magic)) = (front.try_get_i32(), front.try_get_i8()) {
             match magic {
@@ -194,6 +196,7 @@ impl Batches {
                 return Err(BatchErrorKind::Length { length });
             }
         }
+
         let size_bytes = counted.saturating_add(LENGTH_PREFIX_BYTES);
         if size_bytes > self.limit_bytes {
             return Err(BatchErrorKind::TooLarge {
@@ -205,6 +208,7 @@ impl Batches {
             self.stop_at_cut(Some(size_bytes));
             return Ok(None);
         }
+
         Ok(Some(size_bytes))
     }
 
@@ -216,12 +220,14 @@ impl Batches {
             // Not reachable: a complete batch is never shorter than its header.
             return Err(BatchErrorKind::Length { length: 0 });
         };
+
         let covered = self.rest.get(CRC_START..size_bytes).unwrap_or_default();
         let computed = crc32c::crc32c(covered);
         if computed != stored {
             return Err(BatchErrorKind::Crc { stored, computed });
         }
         check_header(&header)?;
+
         let bytes = self.rest.split_to(size_bytes);
         self.position = self.position.saturating_add(size_bytes);
         Ok(Some(RawBatch { header, bytes }))
@@ -284,6 +290,7 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
         record_count,
         ..
     } = *header;
+
     // The end offset, one behind the last, must exist too.
     let end = base_offset
         .checked_add(i64::from(last_offset_delta))
@@ -294,6 +301,7 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
             last_offset_delta,
         });
     }
+
     let payload_bytes = header.size_bytes.saturating_sub(HEADER_BYTES);
     let impossible = BatchErrorKind::RecordCount {
         record_count,
@@ -303,6 +311,7 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
     let Ok(count) = usize::try_from(record_count) else {
         return Err(impossible);
     };
+
     // Compaction leaves a bare header (count 0) of a batch whose producer the broker must remember.
     let too_many_for_offsets = i64::from(record_count) > i64::from(last_offset_delta) + 1;
     let uncompressed = header.codec_number() == 0;
@@ -354,6 +363,7 @@ fn with_header(batch: &RawBatch, base_offset: i64, stamp: &ProducerStamp) -> [By
         base_sequence: stamp.base_sequence.0,
         ..batch.header
     };
+
     let covered = covered_fields(&header);
     let old = batch.bytes.get(CRC_START..HEADER_BYTES).unwrap_or_default();
     let crc = with_new_head(batch.crc(), old, &covered, payload.len());

@@ -165,11 +165,13 @@ pub fn decode<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let mut r = Reader::new(bytes);
     r.at("version");
     let version = r.i16()?;
+
     let min = *M::VERSIONS.start();
     let max = *M::VERSIONS.end();
     if version < min {
         return Err(DecodeError::Version { version, min, max });
     }
+
     // Unlike a message of the protocol, the body need not end where we stop reading.
     <M as Field>::decode(M::layout(version.min(max)), &mut r)
 }
@@ -179,9 +181,10 @@ pub fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> Vec<TopicPartitions> {
     let mut topics: BTreeMap<&Arc<str>, Vec<i32>> = BTreeMap::new();
-    for tp in partitions {
-        topics.entry(&tp.topic).or_default().push(tp.partition);
+    for name in partitions {
+        topics.entry(&name.topic).or_default().push(name.partition);
     }
+
     topics
         .into_iter()
         .map(|(topic, partitions)| TopicPartitions {

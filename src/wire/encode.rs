@@ -125,11 +125,13 @@ pub fn encode_raw_batch(
         .max_timestamp
         .or_else(|| records.iter().map(|r| r.timestamp).max())
         .unwrap_or(-1);
+
     let last_offset = match (options.last_offset_delta, records.last()) {
         (Some(delta), _) => base_offset.saturating_add(i64::from(delta)),
         (None, Some(last)) => last.offset,
         (None, None) => base_offset,
     };
+
     let outside = |offset| EncodeError::Offset {
         offset,
         base_offset,
@@ -149,16 +151,15 @@ pub fn encode_raw_batch(
             return Err(outside(record.offset));
         }
         previous = Some(record.offset);
+
+        let offset_delta = delta_of(record.offset)?;
         // Java's long arithmetic wraps, and so do readers.
-        put_body(
-            &mut body,
-            record,
-            delta_of(record.offset)?,
-            record.timestamp.wrapping_sub(base_timestamp),
-        )?;
+        let timestamp_delta = record.timestamp.wrapping_sub(base_timestamp);
+        put_body(&mut body, record, offset_delta, timestamp_delta)?;
         put_length(&mut plain, "record", body.len())?;
         plain.append(&mut body);
     }
+
     let payload = compress(&plain, options.codec).map_err(EncodeError::Compress)?;
     let size_bytes = payload.len().saturating_add(HEADER_BYTES);
     let too_long = |bytes| EncodeError::TooLong {
@@ -168,6 +169,7 @@ pub fn encode_raw_batch(
     if i32::try_from(size_bytes).is_err() {
         return Err(too_long(size_bytes));
     }
+
     let header = BatchHeader {
         base_offset,
         partition_leader_epoch: options.partition_leader_epoch,
@@ -292,11 +294,12 @@ fn compress_lz4(plain: &[u8], acceleration: i32) -> std::io::Result<Vec<u8>> {
     let mut buffer = vec![0; compress_bound(plain.len().min(LZ4_BLOCK_BYTES))?];
     let mut out = Vec::with_capacity(plain.len());
     out.put_slice(&LZ4_HEADER);
+
     for block in plain.chunks(LZ4_BLOCK_BYTES) {
         let bytes = compress_to_buffer(block, mode, false, &mut buffer)?;
-        let (block, flag) = match buffer.get(..bytes).filter(|_| bytes < block.len()) {
-            Some(packed) => (packed, 0),
-            None => (block, LZ4_UNCOMPRESSED),
+        let (block, flag) = match buffer.get(..bytes) {
+            Some(packed) if bytes < block.len() => (packed, 0),
+            _ => (block, LZ4_UNCOMPRESSED),
         };
         out.put_u32_le(u32::try_from(block.len()).map_err(std::io::Error::other)? | flag);
         out.put_slice(block);

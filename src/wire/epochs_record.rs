@@ -32,10 +32,10 @@ wire_struct! {
 
 impl From<&LeaderEpochs> for LeaderEpochsFields {
     fn from(value: &LeaderEpochs) -> Self {
-        let origins = value.origins.iter().map(|one| OriginFields {
-            partition: one.partition,
-            leader: one.leader,
-            replicas: one.replicas.clone(),
+        let origins = value.origins.iter().map(|origin| OriginFields {
+            partition: origin.partition,
+            leader: origin.leader,
+            replicas: origin.replicas.clone(),
         });
         Self {
             source: value.source.to_vec(),
@@ -52,10 +52,10 @@ impl From<&LeaderEpochs> for LeaderEpochsFields {
 
 impl From<LeaderEpochsFields> for LeaderEpochs {
     fn from(fields: LeaderEpochsFields) -> Self {
-        let origins = fields.origins.into_iter().map(|one| Origin {
-            partition: one.partition,
-            leader: one.leader,
-            replicas: one.replicas,
+        let origins = fields.origins.into_iter().map(|origin| Origin {
+            partition: origin.partition,
+            leader: origin.leader,
+            replicas: origin.replicas,
         });
         Self {
             source: fields.source.into(),

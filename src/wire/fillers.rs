@@ -49,15 +49,16 @@ pub fn is_filler(record: &Record) -> bool {
 /// True if another mirror has written this batch with a filler or an empty record from `offset` on.
 /// The header rules out nearly all batches.
 pub fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
-    let is_one = |record: Record| {
+    let is_filler_or_empty = |record: Record| {
         record.offset >= offset
             && record.timestamp == FILLER_TIME
             && (is_filler(&record) || is_empty(&record))
     };
+
     batch.header.base_timestamp == FILLER_TIME
         && is_of_truemirror(batch.header.producer_id)
         && Records::new(batch, 2 * WORK_BYTES)
-            .is_ok_and(|records| records.map_while(Result::ok).any(is_one))
+            .is_ok_and(|records| records.map_while(Result::ok).any(is_filler_or_empty))
 }
 
 /// The next offsets of the source's log.
@@ -95,6 +96,7 @@ pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
     let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
+
     let parts = match parts {
         [Part::Batch(_), Part::Hole { end_offset, .. }] => {
             let is_short = end_offset.saturating_sub(options.first_offset) <= offsets;
@@ -103,15 +105,12 @@ pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
                 .filter(fits);
         }
         [front @ .., Part::Batch(_), Part::Hole { .. }] => front,
-        all => all,
+        parts => parts,
     };
+
     while offsets > 0 {
-        let filled = encode(
-            parts,
-            options,
-            options.first_offset.saturating_add(offsets),
-            Codec::Gzip,
-        )?;
+        let end_offset = options.first_offset.saturating_add(offsets);
+        let filled = encode(parts, options, end_offset, Codec::Gzip)?;
         if fits(&filled) {
             return Some(filled);
         }
@@ -120,96 +119,135 @@ pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     None
 }
 
-/// `codec` is gzip or none.
+/// Encodes the parts below `end_offset`. `codec` is gzip or none.
 fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -> Option<Filled> {
-    let mut header = BatchHeader {
-        base_offset: options.first_offset,
-        partition_leader_epoch: LeaderEpoch::NONE,
-        attributes: codec_bits(codec),
-        last_offset_delta: 0,
-        base_timestamp: FILLER_TIME,
-        max_timestamp: -1,
-        producer_id: ProducerId::NONE,
-        producer_epoch: ProducerEpoch(-1),
-        base_sequence: -1,
-        record_count: 0,
-        size_bytes: 0,
-    };
+    let mut content = Content::empty(options.first_offset, codec);
+    let mut up_to_last_record = None;
     let mut room_bytes = RECORD_BYTES.min(options.batch_bytes / 2);
     let mut plain = Vec::new();
-    let mut fillers = 0_u64;
-    let mut batches = 0_u32;
-    let mut after_records = None;
+
     for part in parts {
         let next = options
             .first_offset
-            .checked_add(header.record_count.into())?;
-        let (end, timestamp, epoch) = match *part {
+            .checked_add(content.header.record_count.into())?;
+        match *part {
             Part::Hole {
                 end_offset: hole_end,
                 epoch,
             } if next < hole_end.min(end_offset) => {
                 let end = hole_end.min(end_offset);
-                let first_delta = i64::from(header.record_count);
+                let first_delta = i64::from(content.header.record_count);
                 put_fillers(
                     &mut plain,
                     first_delta..end.checked_sub(options.first_offset)?,
                 );
-                fillers = fillers.saturating_add(end.abs_diff(next));
-                (end, FILLER_TIME, epoch)
+
+                content.fillers = content.fillers.saturating_add(end.abs_diff(next));
+                content.extend_to(end, FILLER_TIME, epoch)?;
             }
             Part::Batch(ref batch)
                 if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>
             {
                 let before = plain.len();
-                if put_batch(&mut plain, batch, &header, room_bytes).is_none() {
+                if put_batch(&mut plain, batch, &content.header, room_bytes).is_none() {
                     plain.truncate(before);
                     break;
                 }
                 room_bytes = room_bytes.saturating_sub(plain.len().saturating_sub(before));
-                batches = batches.saturating_add(1);
+
                 let source = &batch.header;
-                (
+                content.batches = content.batches.saturating_add(1);
+                content.extend_to(
                     source.end_offset(),
                     source.max_timestamp,
                     source.partition_leader_epoch,
-                )
+                )?;
+                up_to_last_record = Some((content, plain.len()));
             }
             Part::Hole { .. } | Part::Batch(_) => break,
+        }
+    }
+
+    // A compressed batch must not have fillers behind its records: see `fill`.
+    if codec != Codec::None
+        && let Some((shorter, plain_bytes)) = up_to_last_record
+    {
+        content = shorter;
+        plain.truncate(plain_bytes);
+    }
+    if content.fillers == 0 && content.batches < 2 {
+        return None;
+    }
+
+    let payload = match codec {
+        Codec::None => plain,
+        _ => gzip(&plain)?,
+    };
+    content.into_batch(&payload)
+}
+
+/// What a batch with fillers has so far.
+#[derive(Clone, Copy)]
+struct Content {
+    header: BatchHeader,
+    fillers: u64,
+    /// The number of the source's batches.
+    batches: u32,
+}
+
+impl Content {
+    fn empty(base_offset: i64, codec: Codec) -> Self {
+        let header = BatchHeader {
+            base_offset,
+            partition_leader_epoch: LeaderEpoch::NONE,
+            attributes: codec_bits(codec),
+            last_offset_delta: 0,
+            base_timestamp: FILLER_TIME,
+            max_timestamp: -1,
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch(-1),
+            base_sequence: -1,
+            record_count: 0,
+            size_bytes: 0,
         };
-        header.record_count = i32::try_from(end.checked_sub(options.first_offset)?).ok()?;
+        Self {
+            header,
+            fillers: 0,
+            batches: 0,
+        }
+    }
+
+    /// Takes a part into the header. `None` if the header cannot count so many records.
+    fn extend_to(&mut self, end_offset: i64, timestamp: i64, epoch: LeaderEpoch) -> Option<()> {
+        let header = &mut self.header;
+        header.record_count = i32::try_from(end_offset.checked_sub(header.base_offset)?).ok()?;
         header.max_timestamp = header.max_timestamp.max(timestamp);
         // A fetch continues with the epoch of the last part.
         header.partition_leader_epoch = epoch;
-        if matches!(part, Part::Batch(_)) {
-            after_records = Some((header, plain.len(), fillers));
-        }
+        Some(())
     }
-    if let Some((then, bytes, count)) = after_records.filter(|_| codec != Codec::None) {
-        header = then;
-        fillers = count;
-        plain.truncate(bytes);
+
+    fn into_batch(self, payload: &[u8]) -> Option<Filled> {
+        let header = BatchHeader {
+            last_offset_delta: self.header.record_count.checked_sub(1)?,
+            size_bytes: payload.len().saturating_add(HEADER_BYTES),
+            ..self.header
+        };
+
+        let head = write_header(&header, payload);
+        let bytes = Bytes::from([head.as_ref(), payload].concat());
+        Some(Filled {
+            batch: RawBatch { header, bytes },
+            fillers: self.fillers,
+            batches: self.batches,
+        })
     }
-    if fillers == 0 && batches < 2 {
-        return None;
-    }
-    let payload = match codec {
-        Codec::None => plain,
-        _ => {
-            let mut encoder = GzEncoder::new(Vec::new(), GZIP_LEVEL);
-            encoder.write_all(&plain).ok()?;
-            encoder.finish().ok()?
-        }
-    };
-    header.last_offset_delta = header.record_count.checked_sub(1)?;
-    header.size_bytes = payload.len().saturating_add(HEADER_BYTES);
-    let head = write_header(&header, &payload);
-    let bytes = Bytes::from([head.as_ref(), payload.as_slice()].concat());
-    Some(Filled {
-        batch: RawBatch { header, bytes },
-        fillers,
-        batches,
-    })
+}
+
+fn gzip(plain: &[u8]) -> Option<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), GZIP_LEVEL);
+    encoder.write_all(plain).ok()?;
+    encoder.finish().ok()
 }
 
 fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {

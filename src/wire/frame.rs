@@ -48,6 +48,7 @@ impl SegmentedFrame {
             .iter()
             .map(Bytes::len)
             .fold(head.len(), usize::saturating_add);
+
         let too_long = EncodeError::TooLong {
             what: "frame",
             length,
@@ -56,6 +57,7 @@ impl SegmentedFrame {
         if let Some(prefix) = head.get_mut(..LENGTH_BYTES) {
             prefix.copy_from_slice(&body.to_be_bytes());
         }
+
         let segments = std::iter::once(head.freeze()).chain(rest).collect();
         Ok(Self { segments, length })
     }
@@ -119,6 +121,7 @@ impl RequestFrame {
         if R::flexible(version) {
             w.put_tagged(Vec::new());
         }
+
         request.encode_body(version, &mut w);
         let (head, rest) = w.finish()?;
         Ok(Self { head, rest })
@@ -185,6 +188,7 @@ pub fn encode_response<R: Request>(
     if response_header_is_flexible::<R>(version) {
         w.put_tagged(Vec::new());
     }
+
     response.encode_body(version, &mut w);
     let (head, rest) = w.finish()?;
     SegmentedFrame::of(head, rest)

@@ -57,6 +57,7 @@ pub(super) fn put_key(w: &mut Writer, layout: Layout, mirror: &Arc<str>, key: &G
         GroupKey::Inherited { topic } => (INHERITED, Some(topic), None),
         GroupKey::Configs { group } => (CONFIGS, None, Some(group)),
     };
+
     w.put_i16(type_id);
     for name in [Some(mirror), topic, group].into_iter().flatten() {
         name.encode(layout, w);
@@ -64,7 +65,7 @@ pub(super) fn put_key(w: &mut Writer, layout: Layout, mirror: &Arc<str>, key: &G
 }
 
 /// Reads the mirror and the rest of a key of one of the three types.
-pub(super) fn key(
+pub(super) fn take_key(
     type_id: i16,
     layout: Layout,
     r: &mut Reader,
@@ -88,7 +89,7 @@ fn to_fields(offsets: impl IntoIterator<Item = (i32, i64)>) -> Vec<OffsetFields>
 }
 
 fn from_fields<T: FromIterator<(i32, i64)>>(fields: &[OffsetFields]) -> T {
-    let pair = |one: &OffsetFields| (one.partition, one.offset);
+    let pair = |entry: &OffsetFields| (entry.partition, entry.offset);
     fields.iter().map(pair).collect()
 }
 
@@ -112,7 +113,7 @@ pub(super) fn put_value(w: &mut Writer, layout: Layout, value: &GroupValue) {
 }
 
 /// Reads the fields of a value of one of the three types.
-pub(super) fn value(
+pub(super) fn take_value(
     type_id: i16,
     layout: Layout,
     r: &mut Reader,

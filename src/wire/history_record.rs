@@ -13,9 +13,9 @@ wire_struct! {
         source_topic_id: TopicId [0..],
         /// The topic that was written; all zero: there is no history.
         destination_topic_id: TopicId [0..],
-        /// Counts the rounds between these two topics, in both directions.
+        /// Counts the turns between these two topics, in both directions.
         round: i32 [0..],
-        /// The first offset that the mirror wrote in this round.
+        /// The first offset that the mirror wrote in this turn.
         written_from: i64 [0..],
         /// Both logs had the same records below this offset.
         copied_end: i64 [0..],
@@ -31,7 +31,7 @@ wire_struct! {
     pub struct PartitionHistoryFields {
         /// The partition's index.
         partition: i32 [0..],
-        /// Its last round.
+        /// Its last turn.
         history: HistoryFields [0..],
     }
 }

@@ -29,9 +29,13 @@ impl Inflater {
         codec: Codec,
         max_bytes: usize,
     ) -> Option<&[u8]> {
-        if let Some(bytes) = self.fill_buffer(&payload, codec) {
-            return self.buffer.get(..bytes).filter(|_| bytes <= max_bytes);
+        if let Some(size_bytes) = self.fill_buffer(&payload, codec) {
+            if size_bytes > max_bytes {
+                return None;
+            }
+            return self.buffer.get(..size_bytes);
         }
+
         self.other = decompress(payload, codec, max_bytes).ok()?;
         Some(self.other.as_ref())
     }
@@ -46,6 +50,7 @@ impl Inflater {
                 if length != block.len() || length > BUFFER_BYTES {
                     return None;
                 }
+
                 self.buffer.resize(BUFFER_BYTES, 0);
                 let room = i32::try_from(BUFFER_BYTES).ok()?;
                 lz4::block::decompress_to_buffer(block, Some(room), &mut self.buffer).ok()

@@ -22,8 +22,12 @@ pub fn join<'a>(
     batches: impl Iterator<Item = &'a RawBatch>,
     limit_bytes: usize,
 ) -> Option<(RawBatch, usize)> {
-    let run = run(batches, limit_bytes);
-    let first = &run.first().filter(|_| run.len() > 1)?.header;
+    let run = joinable_run(batches, limit_bytes);
+    let [first, _, ..] = run.as_slice() else {
+        return None;
+    };
+
+    let first = &first.header;
     let codec = first.codec().ok()?;
     let mut header = BatchHeader {
         attributes: first.codec_number(),
@@ -33,17 +37,10 @@ pub fn join<'a>(
         record_count: 0,
         ..*first
     };
-    let bytes: usize = run.iter().map(|batch| batch.header.size_bytes).sum();
-    let mut joined = Vec::with_capacity(match codec {
-        // A frame can grow by a few bytes.
-        Codec::None => bytes.saturating_add(bytes / 32),
-        // The last batch is written before it is found to exceed the limit.
-        _ => bytes
-            .saturating_mul(8)
-            .min(limit_bytes.saturating_add(limit_bytes / 8)),
-    });
-    let mut inflater = Inflater::default();
+    let mut joined = Vec::with_capacity(estimated_bytes(&run, codec, limit_bytes));
     joined.resize(HEADER_BYTES, 0);
+
+    let mut inflater = Inflater::default();
     let mut count = 0;
     for batch in run {
         let end = joined.len();
@@ -55,6 +52,7 @@ pub fn join<'a>(
             joined.truncate(end);
             break;
         }
+
         header.record_count = header.record_count.checked_add(batch.header.record_count)?;
         header.max_timestamp = header.max_timestamp.max(batch.header.max_timestamp);
         // A fetch continues with the epoch of the last copied batch.
@@ -64,11 +62,13 @@ pub fn join<'a>(
     if count < 2 {
         return None;
     }
+
     if codec != Codec::None {
         let packed = compress_quickly(joined.get(HEADER_BYTES..)?, codec).ok()?;
         // A new buffer, because the batch would keep the capacity for its decompressed records.
         joined = [joined.get(..HEADER_BYTES)?, packed.as_slice()].concat();
     }
+
     header.last_offset_delta = header.record_count.checked_sub(1)?;
     header.size_bytes = joined.len();
     let (front, payload) = joined.split_at_mut_checked(HEADER_BYTES)?;
@@ -77,8 +77,24 @@ pub fn join<'a>(
     (bytes.len() <= limit_bytes).then_some((RawBatch { header, bytes }, count))
 }
 
+/// The capacity for the joined records of `run`, before compression.
+fn estimated_bytes(run: &[&RawBatch], codec: Codec, limit_bytes: usize) -> usize {
+    let stored_bytes: usize = run.iter().map(|batch| batch.header.size_bytes).sum();
+    if codec == Codec::None {
+        // A frame can grow by a few bytes.
+        return stored_bytes.saturating_add(stored_bytes / 32);
+    }
+
+    // The last batch is written before it is found to exceed the limit.
+    let beyond_limit = limit_bytes.saturating_add(limit_bytes / 8);
+    stored_bytes.saturating_mul(8).min(beyond_limit)
+}
+
 /// The first batches without a gap that have the same codec, and at most `limit_bytes` together.
-fn run<'a>(batches: impl Iterator<Item = &'a RawBatch>, limit_bytes: usize) -> Vec<&'a RawBatch> {
+fn joinable_run<'a>(
+    batches: impl Iterator<Item = &'a RawBatch>,
+    limit_bytes: usize,
+) -> Vec<&'a RawBatch> {
     let mut run: Vec<&RawBatch> = Vec::new();
     let mut bytes = 0_usize;
     for batch in batches {
@@ -104,19 +120,22 @@ pub(super) fn put_records(
     joined: &BatchHeader,
 ) -> Option<()> {
     // Java's long arithmetic wraps, and so do readers.
-    let later = batch
+    let time_shift = batch
         .header
         .base_timestamp
         .wrapping_sub(joined.base_timestamp);
+
     for index in 0..batch.header.record_count {
         let length = usize::try_from(take_varint(&mut records).ok()?).ok()?;
         let (mut body, behind) = records.split_at_checked(length)?;
         records = behind;
+
         let attributes = body.try_get_u8().ok()?;
-        let timestamp_delta = take_varlong(&mut body).ok()?.wrapping_add(later);
+        let timestamp_delta = take_varlong(&mut body).ok()?.wrapping_add(time_shift);
         if take_varint(&mut body).ok()? != index {
             return None;
         }
+
         let offset_delta = i64::from(joined.record_count.checked_add(index)?);
         let frame_bytes = 1 + varint_bytes(timestamp_delta) + varint_bytes(offset_delta);
         put_varint(out, i64::try_from(frame_bytes + body.len()).ok()?);

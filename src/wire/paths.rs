@@ -8,7 +8,7 @@ use bytes::Bytes;
 use truemirror_domain::assign::offers::{Duty, Paths, Target};
 use truemirror_domain::types::BrokerId;
 
-use crate::bounded::{EncodeError, Reader, Writer};
+use crate::bounded::{DecodeError, EncodeError, Reader, Writer};
 use crate::consumer_protocol;
 use crate::schema::{Field, Layout, Message, wire_struct};
 
@@ -36,64 +36,82 @@ wire_struct! {
 /// By member id.
 pub type Reports = BTreeMap<Arc<str>, Paths>;
 
+// The kinds of a `PathEntry`.
+const SOURCE: i8 = 0;
+const SOURCE_BROKER: i8 = 1;
+const DESTINATION_BROKER: i8 = 2;
+const LISTENER: i8 = 3;
+const WITHDRAWN_FROM_STATES: i8 = 4;
+const WITHDRAWN_FROM_MIRROR: i8 = 5;
+
+const NO_BROKER: BrokerId = BrokerId(-1);
+
 /// The released `data`, and the reports behind it.
 pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeError> {
-    let members = reports.iter().map(|(member, paths)| {
-        let broken = paths.broken.iter().map(|target| match target {
-            Target::Source(mirror) => (0, &**mirror, -1),
-            Target::SourceBroker(mirror, id) => (1, &**mirror, id.0),
-            Target::DestinationBroker(id) => (2, "", id.0),
-            Target::Listener(member) => (3, &**member, -1),
-        });
-        let withdrawn = paths.withdrawn.iter().map(|duty| match duty {
-            Duty::States => (4, "", -1),
-            Duty::Mirror(mirror) => (5, &**mirror, -1),
-        });
-        let entries = broken.chain(withdrawn).map(|(kind, name, id)| PathEntry {
-            kind,
-            name: name.into(),
-            broker_id: BrokerId(id),
-        });
-        MemberPaths {
-            member: Arc::clone(member),
-            entries: entries.collect(),
-        }
+    let members = reports.iter().map(|(member, paths)| MemberPaths {
+        member: Arc::clone(member),
+        entries: entries_of(paths),
     });
     let mut w = Writer::new();
     members.collect::<Vec<_>>().encode(LAYOUT, &mut w);
-    Ok([consumer_protocol::encode(data)?, w.into_bytes()?]
-        .concat()
-        .into())
+
+    let parts = [consumer_protocol::encode(data)?, w.into_bytes()?];
+    Ok(parts.concat().into())
 }
 
 /// The reports behind an `M`; none if an older version has written it.
 pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
-    let mut r = Reader::new(bytes.unwrap_or_default());
-    let members = r
-        .i16()
-        .and_then(|_| M::decode(LAYOUT, &mut r))
-        .and_then(|_| Vec::<MemberPaths>::decode(LAYOUT, &mut r));
+    let members = take_members::<M>(bytes.unwrap_or_default());
+
     let mut reports = Reports::new();
     for MemberPaths { member, entries } in members.unwrap_or_default() {
-        let Paths { broken, withdrawn } = reports.entry(member).or_default();
-        for PathEntry {
-            kind,
-            name,
-            broker_id,
-        } in entries
-        {
-            match kind {
-                0 => broken.insert(Target::Source(name)),
-                1 => broken.insert(Target::SourceBroker(name, broker_id)),
-                2 => broken.insert(Target::DestinationBroker(broker_id)),
-                3 => broken.insert(Target::Listener(name)),
-                4 => withdrawn.insert(Duty::States),
-                5 => withdrawn.insert(Duty::Mirror(name)),
-                _ => false,
-            };
+        let paths = reports.entry(member).or_default();
+        for entry in entries {
+            add_entry(paths, entry);
         }
     }
     reports
+}
+
+fn take_members<M: Message>(bytes: Bytes) -> Result<Vec<MemberPaths>, DecodeError> {
+    let mut r = Reader::new(bytes);
+    let _version = r.i16()?;
+    let _released_data = M::decode(LAYOUT, &mut r)?;
+    Vec::decode(LAYOUT, &mut r)
+}
+
+fn entries_of(paths: &Paths) -> Vec<PathEntry> {
+    let entry = |kind, name: &str, broker_id| PathEntry {
+        kind,
+        name: name.into(),
+        broker_id,
+    };
+
+    let broken = paths.broken.iter().map(|target| match target {
+        Target::Source(mirror) => entry(SOURCE, mirror, NO_BROKER),
+        Target::SourceBroker(mirror, id) => entry(SOURCE_BROKER, mirror, *id),
+        Target::DestinationBroker(id) => entry(DESTINATION_BROKER, "", *id),
+        Target::Listener(member) => entry(LISTENER, member, NO_BROKER),
+    });
+    let withdrawn = paths.withdrawn.iter().map(|duty| match duty {
+        Duty::States => entry(WITHDRAWN_FROM_STATES, "", NO_BROKER),
+        Duty::Mirror(mirror) => entry(WITHDRAWN_FROM_MIRROR, mirror, NO_BROKER),
+    });
+    broken.chain(withdrawn).collect()
+}
+
+/// Skips a kind of a later version.
+fn add_entry(paths: &mut Paths, entry: PathEntry) {
+    let Paths { broken, withdrawn } = paths;
+    match entry.kind {
+        SOURCE => broken.insert(Target::Source(entry.name)),
+        SOURCE_BROKER => broken.insert(Target::SourceBroker(entry.name, entry.broker_id)),
+        DESTINATION_BROKER => broken.insert(Target::DestinationBroker(entry.broker_id)),
+        LISTENER => broken.insert(Target::Listener(entry.name)),
+        WITHDRAWN_FROM_STATES => withdrawn.insert(Duty::States),
+        WITHDRAWN_FROM_MIRROR => withdrawn.insert(Duty::Mirror(entry.name)),
+        _ => false,
+    };
 }
 
 #[cfg(test)]

@@ -60,25 +60,27 @@ pub fn recode(
     limits: RecodeLimits,
 ) -> Result<Vec<Piece>, RecodeError> {
     let mut pieces = Vec::new();
-    let mut next = from.max(batch.header.base_offset);
+    let mut next_offset = from.max(batch.header.base_offset);
     let mut run: Vec<Record> = Vec::new();
+
     for record in Records::new(batch, limits.decompressed_bytes)? {
         let record = record?;
-        if record.offset < next {
+        if record.offset < next_offset {
             continue;
         }
-        if record.offset > next {
+        if record.offset > next_offset {
             write(batch, &std::mem::take(&mut run), limits, &mut pieces)?;
             pieces.push(Piece::Hole {
                 end_offset: record.offset,
             });
         }
-        next = record.offset.saturating_add(1);
+        next_offset = record.offset.saturating_add(1);
         run.push(record);
     }
+
     write(batch, &run, limits, &mut pieces)?;
     let end_offset = batch.header.end_offset();
-    if next < end_offset {
+    if next_offset < end_offset {
         pieces.push(Piece::Hole { end_offset });
     }
     Ok(pieces)
@@ -94,6 +96,7 @@ fn write(
     let Some(first) = run.first() else {
         return Ok(());
     };
+
     let written = encode(batch, first.offset, run)?;
     if written.header.size_bytes > limits.batch_bytes && run.len() > 1 {
         let (front, back) = run.split_at(run.len() / 2);
@@ -110,6 +113,7 @@ fn encode(batch: &RawBatch, base_offset: i64, run: &[Record]) -> Result<RawBatch
         base_offset: header.base_offset,
         codec,
     })?;
+
     let options = BatchOptions {
         partition_leader_epoch: header.partition_leader_epoch,
         ..BatchOptions::plain(codec)

@@ -5,9 +5,7 @@
 //! Layout: `DefaultRecord` of Kafka. Compression framings: `Compression*` classes of Kafka, and
 //! what other clients write.
 
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 use thiserror::Error;
@@ -154,6 +152,7 @@ impl Records {
         let codec = header
             .codec()
             .map_err(|codec| RecordsError::UnknownCodec { base_offset, codec })?;
+
         let payload = batch.payload();
         // The cleaner keeps the header of an emptied batch, and nothing behind it to decompress.
         let rest = if header.record_count == 0 && payload.is_empty() {
@@ -172,6 +171,7 @@ impl Records {
                 },
             })?
         };
+
         // The walk refuses negative counts; a header made elsewhere simply has no records.
         let count = usize::try_from(header.record_count).unwrap_or(0);
         Ok(Self {
@@ -200,10 +200,12 @@ impl Records {
                 bytes => Err(self.malformed(RecordErrorKind::Surplus { bytes })),
             };
         }
+
         let left = self.count.saturating_sub(self.read);
         if left.saturating_mul(SMALLEST_RECORD_BYTES) > self.rest.len() {
             return Err(self.malformed(RecordErrorKind::CutOff));
         }
+
         match self.record() {
             Ok(record) => {
                 self.read = self.read.saturating_add(1);
@@ -222,12 +224,14 @@ impl Records {
         let mut body = take_bytes(&mut self.rest)?.ok_or(RecordErrorKind::Length { length: -1 })?;
         let body = &mut body;
         let _attributes = body.try_get_i8().map_err(|_| RecordErrorKind::CutOff)?;
+
         let timestamp_delta = take_varlong(body)?;
         let delta = take_varint(body)?;
         if delta < self.lowest_delta || delta > self.header.last_offset_delta {
             return Err(RecordErrorKind::OffsetDelta { delta }.into());
         }
         self.lowest_delta = delta.saturating_add(1);
+
         let timestamp = if self.header.has(BatchHeader::LOG_APPEND_TIME) {
             self.header.max_timestamp
         } else {
@@ -235,12 +239,14 @@ impl Records {
             // against it (`MemoryRecordsBuilder`). Java's long arithmetic wraps.
             self.header.base_timestamp.wrapping_add(timestamp_delta)
         };
+
         let key = take_bytes(body)?;
         let value = take_bytes(body)?;
         let headers = take_headers(body, self.limit)?;
         if !body.is_empty() {
             return Err(RecordErrorKind::Surplus { bytes: body.len() }.into());
         }
+
         let offset = self.header.base_offset.saturating_add(i64::from(delta));
         Ok(Record {
             offset,
@@ -283,15 +289,16 @@ impl From<RecordErrorKind> for RecordStop {
 fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordStop> {
     let count = take_varint(body)?;
     let impossible = RecordErrorKind::HeaderCount { count };
-    let wanted = usize::try_from(count).map_err(|_| impossible)?;
-    if wanted.saturating_mul(SMALLEST_HEADER_BYTES) > body.len() {
+    let header_count = usize::try_from(count).map_err(|_| impossible)?;
+    if header_count.saturating_mul(SMALLEST_HEADER_BYTES) > body.len() {
         return Err(impossible.into());
     }
-    if wanted.saturating_mul(size_of::<Header>()) > limit {
+    if header_count.saturating_mul(size_of::<Header>()) > limit {
         return Err(RecordStop::TooManyHeaders);
     }
-    let mut headers = Vec::with_capacity(wanted);
-    for _ in 0..wanted {
+
+    let mut headers = Vec::with_capacity(header_count);
+    for _ in 0..header_count {
         let key = take_bytes(body)?.ok_or(RecordErrorKind::Length { length: -1 })?;
         let value = take_bytes(body)?;
         headers.push(Header { key, value });
@@ -384,29 +391,24 @@ pub(super) fn decompress(
         Codec::None => return Ok(payload),
         // All members of a gzip file, not only the first: some producers flush by starting a new
         // one.
-        Codec::Gzip => drain(
-            flate2::bufread::MultiGzDecoder::new(payload.as_ref()),
-            &mut out,
-            max_bytes,
-        )?,
+        Codec::Gzip => {
+            let decoder = flate2::bufread::MultiGzDecoder::new(payload.as_ref());
+            drain(decoder, &mut out, max_bytes)?;
+        }
         Codec::Snappy => decompress_snappy(&payload, &mut out, max_bytes)?,
         Codec::Lz4 => {
             let mut rest = payload.as_ref();
             while !rest.is_empty() {
                 // A decoder per frame: it reports an end at the end of each.
-                drain(
-                    lz4_flex::frame::FrameDecoder::new(&mut rest),
-                    &mut out,
-                    max_bytes,
-                )?;
+                let decoder = lz4_flex::frame::FrameDecoder::new(&mut rest);
+                drain(decoder, &mut out, max_bytes)?;
             }
         }
         // The decoder goes on with the next frame by itself.
-        Codec::Zstd => drain(
-            zstd::stream::read::Decoder::with_buffer(payload.as_ref())?,
-            &mut out,
-            max_bytes,
-        )?,
+        Codec::Zstd => {
+            let decoder = zstd::stream::read::Decoder::with_buffer(payload.as_ref())?;
+            drain(decoder, &mut out, max_bytes)?;
+        }
     }
     Ok(Bytes::from(out))
 }
@@ -434,6 +436,7 @@ fn decompress_snappy(
     if !payload.starts_with(&XERIAL_MAGIC) {
         return snappy_block(payload, out, max_bytes);
     }
+
     let cut_off = || io::Error::new(io::ErrorKind::UnexpectedEof, "snappy framing cut off");
     let mut rest = payload;
     while !rest.is_empty() {
@@ -442,14 +445,13 @@ fn decompress_snappy(
             let version = versions.try_get_i32().map_err(|_| cut_off())?;
             let _compatible = versions.try_get_i32().map_err(|_| cut_off())?;
             if version < 1 {
-                return Err(io::Error::other(format!(
-                    "unknown version {version} of the snappy framing"
-                ))
-                .into());
+                let message = format!("unknown version {version} of the snappy framing");
+                return Err(io::Error::other(message).into());
             }
             rest = versions;
             continue;
         }
+
         let length = rest.try_get_i32().map_err(|_| cut_off())?;
         let length = usize::try_from(length)
             .map_err(|_| io::Error::other("negative length of a snappy block"))?;

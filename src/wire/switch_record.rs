@@ -68,7 +68,7 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn time(millis: i64) -> Duration {
+fn duration(millis: i64) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
@@ -91,7 +91,7 @@ impl SwitchOptionsFields {
             patterns: self.patterns,
             fence: self.fence,
             raise_epochs: self.raise_epochs,
-            timeout: time(self.timeout_ms),
+            timeout: duration(self.timeout_ms),
         }
     }
 }
@@ -120,7 +120,7 @@ impl SwitchFields {
             options: self.options.into_options(),
             topics: self.topics,
             step,
-            took: self.took_ms.into_iter().map(time).collect(),
+            took: self.took_ms.into_iter().map(duration).collect(),
             reason: self.reason,
             warnings: self.warnings,
             lacks_partitions: self.lacks_partitions,

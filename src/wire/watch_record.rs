@@ -66,11 +66,14 @@ impl From<&LateProducerFields> for LateProducer {
 
 impl SourceWatchFields {
     pub(super) fn of(watch: &SourceWatch) -> Self {
-        let partitions = watch.partitions.iter().map(|one| WatchedPartitionFields {
-            end: one.end,
-            records: one.records,
-            first_offset: one.first_offset,
-        });
+        let partitions = watch
+            .partitions
+            .iter()
+            .map(|partition| WatchedPartitionFields {
+                end: partition.end,
+                records: partition.records,
+                first_offset: partition.first_offset,
+            });
         Self {
             began_ms: watch.began_ms,
             is_over: watch.is_over,
@@ -81,10 +84,10 @@ impl SourceWatchFields {
     }
 
     pub(super) fn value(&self) -> Option<SourceWatch> {
-        let partitions = self.partitions.iter().map(|one| WatchedPartition {
-            end: one.end,
-            records: one.records,
-            first_offset: one.first_offset,
+        let partitions = self.partitions.iter().map(|partition| WatchedPartition {
+            end: partition.end,
+            records: partition.records,
+            first_offset: partition.first_offset,
         });
         (self.began_ms >= 0).then(|| SourceWatch {
             began_ms: self.began_ms,

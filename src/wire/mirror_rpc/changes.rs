@@ -156,7 +156,8 @@ macro_rules! topic_call {
 
 topic_call! {
     /// Starts to mirror topics.
-    "StartMirrorTopics" key 95: StartMirrorTopicsRequest<StartMirrorTopic> => StartMirrorTopicsResponse
+    "StartMirrorTopics" key 95:
+    StartMirrorTopicsRequest<StartMirrorTopic> => StartMirrorTopicsResponse
     fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not
         /// compare.
@@ -172,7 +173,8 @@ topic_call! {
 
 topic_call! {
     /// Makes mirrored topics ordinary topics.
-    "StopMirrorTopics" key 96: StopMirrorTopicsRequest<MirrorTopicName> => StopMirrorTopicsResponse
+    "StopMirrorTopics" key 96:
+    StopMirrorTopicsRequest<MirrorTopicName> => StopMirrorTopicsResponse
     fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not
         /// compare.
@@ -196,7 +198,8 @@ topic_call! {
 
 topic_call! {
     /// Pauses topics, which stay read-only.
-    "PauseMirrorTopics" key 102: PauseMirrorTopicsRequest<MirrorTopicName> => PauseMirrorTopicsResponse
+    "PauseMirrorTopics" key 102:
+    PauseMirrorTopicsRequest<MirrorTopicName> => PauseMirrorTopicsResponse
     fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not
         /// compare.
@@ -206,7 +209,8 @@ topic_call! {
 
 topic_call! {
     /// Mirrors paused topics again.
-    "ResumeMirrorTopics" key 103: ResumeMirrorTopicsRequest<MirrorTopicName> => ResumeMirrorTopicsResponse
+    "ResumeMirrorTopics" key 103:
+    ResumeMirrorTopicsRequest<MirrorTopicName> => ResumeMirrorTopicsResponse
     fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not
         /// compare.
@@ -216,7 +220,8 @@ topic_call! {
 
 topic_call! {
     /// Retries FAILED partitions now, even partitions without a planned retry.
-    "RecoverMirrorTopics" key 106: RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
+    "RecoverMirrorTopics" key 106:
+    RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
     tagged {
         /// Ours: true if another process has forwarded the request to the coordinator of the
         /// mirror.

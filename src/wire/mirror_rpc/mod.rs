@@ -69,7 +69,15 @@ macro_rules! mirror_responses {
 }
 
 mirror_responses! {
-    StartMirrorTopicsResponse StopMirrorTopicsResponse ListClusterMirrorsResponse DescribeClusterMirrorsResponse
-    ReadMirrorStatesResponse WriteMirrorStatesResponse PauseMirrorTopicsResponse ResumeMirrorTopicsResponse
-    DeleteClusterMirrorResponse RecoverMirrorTopicsResponse DescribeReadinessResponse
+    StartMirrorTopicsResponse
+    StopMirrorTopicsResponse
+    ListClusterMirrorsResponse
+    DescribeClusterMirrorsResponse
+    ReadMirrorStatesResponse
+    WriteMirrorStatesResponse
+    PauseMirrorTopicsResponse
+    ResumeMirrorTopicsResponse
+    DeleteClusterMirrorResponse
+    RecoverMirrorTopicsResponse
+    DescribeReadinessResponse
 }

@@ -24,10 +24,10 @@ pub struct ScramClient {
     hash: ScramHash,
     nonce: String,
     first_bare: String,
-    step: Step,
+    progress: Progress,
 }
 
-enum Step {
+enum Progress {
     Ask {
         password: Zeroizing<String>,
     },
@@ -36,6 +36,13 @@ enum Step {
         auth_message: String,
     },
     Over,
+}
+
+/// The attributes of server-first.
+struct Challenge<'a> {
+    nonce: &'a str,
+    salt: Zeroizing<Vec<u8>>,
+    iterations: Iterations,
 }
 
 impl ScramClient {
@@ -62,7 +69,7 @@ impl ScramClient {
             hash,
             nonce: nonce.to_owned(),
             first_bare: format!("n={name},r={nonce}"),
-            step: Step::Ask {
+            progress: Progress::Ask {
                 password: Zeroizing::new(password.to_owned()),
             },
         })
@@ -79,14 +86,20 @@ impl ScramClient {
     ///
     /// After an error, and after the second call, the exchange is over.
     pub fn answer(&mut self, server_first: &[u8]) -> Result<Zeroizing<Vec<u8>>, ScramError> {
-        let Step::Ask { password } = std::mem::replace(&mut self.step, Step::Over) else {
+        let Progress::Ask { password } = std::mem::replace(&mut self.progress, Progress::Over)
+        else {
             return Err(ScramError::OutOfTurn {
                 message: SERVER_FIRST,
             });
         };
+
         let server_first = text(SERVER_FIRST, server_first)?;
-        refused(server_first)?;
-        let (nonce, salt, iterations) = self.checked_challenge(server_first)?;
+        fail_if_refused(server_first)?;
+        let Challenge {
+            nonce,
+            salt,
+            iterations,
+        } = self.checked_challenge(server_first)?;
 
         let keys = Keys::derive(self.hash, password.as_bytes(), &salt, iterations);
         let binding = STANDARD.encode(GS2_HEADER);
@@ -103,26 +116,26 @@ impl ScramClient {
         message.push_str(&without_proof);
         message.push_str(",p=");
         STANDARD.encode_string(&*proof, &mut message);
-        self.step = Step::Verify {
+
+        self.progress = Progress::Verify {
             server_key: keys.server,
             auth_message,
         };
         Ok(Zeroizing::new(std::mem::take(&mut *message).into_bytes()))
     }
 
-    fn checked_challenge<'a>(
-        &self,
-        server_first: &'a str,
-    ) -> Result<(&'a str, Zeroizing<Vec<u8>>, Iterations), ScramError> {
+    fn checked_challenge<'a>(&self, server_first: &'a str) -> Result<Challenge<'a>, ScramError> {
         let malformed = |field| ScramError::Malformed {
             message: SERVER_FIRST,
             field,
         };
+
         let mut attributes = Attributes::new(SERVER_FIRST, server_first);
         let nonce = attributes.take_nonce()?;
         let salt = attributes.take_base64("s", "salt")?;
         let iterations = attributes.take("i", "iteration count")?;
         attributes.finish()?;
+
         // A server that adds nothing to the nonce could replay an earlier exchange.
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
             return Err(ScramError::Nonce {
@@ -134,27 +147,33 @@ impl ScramClient {
         }
         let iterations =
             Iterations::from_text(iterations).ok_or_else(|| malformed("iteration count"))??;
-        Ok((nonce, salt, iterations))
+        Ok(Challenge {
+            nonce,
+            salt,
+            iterations,
+        })
     }
 
     /// Checks server-final: that the server knows the credential too. Only then is the login done.
     ///
     /// Whatever the result, the exchange is over.
     pub fn finish(&mut self, server_final: &[u8]) -> Result<(), ScramError> {
-        let Step::Verify {
+        let Progress::Verify {
             server_key,
             auth_message,
-        } = std::mem::replace(&mut self.step, Step::Over)
+        } = std::mem::replace(&mut self.progress, Progress::Over)
         else {
             return Err(ScramError::OutOfTurn {
                 message: SERVER_FINAL,
             });
         };
+
         let server_final = text(SERVER_FINAL, server_final)?;
-        refused(server_final)?;
+        fail_if_refused(server_final)?;
         let mut attributes = Attributes::new(SERVER_FINAL, server_final);
         let signature = attributes.take_base64("v", "signature")?;
         attributes.finish()?;
+
         let key = self.hash.hmac_key(&server_key);
         hmac::verify(&key, auth_message.as_bytes(), &signature).map_err(|_| ScramError::Signature)
     }
@@ -162,10 +181,10 @@ impl ScramClient {
 
 impl std::fmt::Debug for ScramClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let step = match self.step {
-            Step::Ask { .. } => "Ask { password: *** }",
-            Step::Verify { .. } => "Verify { server_key: *** }",
-            Step::Over => "Over",
+        let step = match self.progress {
+            Progress::Ask { .. } => "Ask { password: *** }",
+            Progress::Verify { .. } => "Verify { server_key: *** }",
+            Progress::Over => "Over",
         };
         f.debug_struct("ScramClient")
             .field("hash", &self.hash)
@@ -176,7 +195,7 @@ impl std::fmt::Debug for ScramClient {
 
 /// An error if the server sends one. The RFC has it in server-final; some servers do not wait for
 /// that.
-fn refused(text: &str) -> Result<(), ScramError> {
+fn fail_if_refused(text: &str) -> Result<(), ScramError> {
     match text.strip_prefix("e=") {
         None => Ok(()),
         Some(reason) => {
@@ -201,7 +220,7 @@ mod tests {
     /// A client that waits for server-final, without the price of getting there.
     fn after_challenge() -> ScramClient {
         let mut client = client();
-        client.step = Step::Verify {
+        client.progress = Progress::Verify {
             server_key: Zeroizing::new(vec![7; 32]),
             auth_message: "messages".into(),
         };

@@ -190,18 +190,22 @@ impl FromStr for ScramCredential {
         if text.len() > MAX_TEXT_BYTES {
             return Err(CredentialError::TooLong { bytes: text.len() });
         }
+
         let (mechanism, rest) = text.split_once('$').ok_or_else(|| malformed("mechanism"))?;
         let hash = Mechanism::from_name(mechanism)
             .and_then(Mechanism::scram_hash)
             .ok_or_else(|| malformed("mechanism"))?;
+
         let (iterations, rest) = rest
             .split_once(':')
             .ok_or_else(|| malformed("iteration count"))?;
         let iterations =
             Iterations::from_text(iterations).ok_or_else(|| malformed("iteration count"))??;
+
         let (salt, rest) = rest.split_once('$').ok_or_else(|| malformed("salt"))?;
         let salt = STANDARD.decode(salt).map_err(|_| malformed("salt"))?;
         let salt = salt.try_into().map_err(|_| malformed("salt"))?;
+
         let (stored_key, server_key) = rest
             .split_once('$')
             .ok_or_else(|| malformed("stored key"))?;

@@ -107,10 +107,10 @@ impl Iterations {
 
     /// Checks a count.
     pub fn new(count: u32) -> Result<Self, IterationsError> {
-        NonZeroU32::new(count)
-            .filter(|_| (Self::MIN..=Self::MAX).contains(&count))
-            .map(Self)
-            .ok_or(IterationsError { count })
+        match NonZeroU32::new(count) {
+            Some(nonzero) if (Self::MIN..=Self::MAX).contains(&count) => Ok(Self(nonzero)),
+            _ => Err(IterationsError { count }),
+        }
     }
 
     /// The count.
@@ -121,10 +121,12 @@ impl Iterations {
     /// Reads a decimal number without sign or leading zeros; the inner error is for one that is out
     /// of bounds.
     fn from_text(text: &str) -> Option<Result<Self, IterationsError>> {
-        let canonical = text.bytes().all(|byte| byte.is_ascii_digit())
+        let is_canonical = text.bytes().all(|byte| byte.is_ascii_digit())
             && (text == "0" || !text.starts_with('0'));
-        let count = text.parse().ok().filter(|_| canonical)?;
-        Some(Self::new(count))
+        if !is_canonical {
+            return None;
+        }
+        text.parse().ok().map(Self::new)
     }
 }
 
@@ -231,6 +233,7 @@ impl Keys {
         };
         let mut salted = Zeroizing::new(vec![0; hash.output_bytes()]);
         pbkdf2::derive(algorithm, iterations.0, salt, password, &mut salted);
+
         let client = hash.hmac(&salted, b"Client Key");
         Self {
             stored: hash.digest(&client),

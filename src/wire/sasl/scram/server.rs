@@ -40,6 +40,7 @@ impl ScramServer {
             message: CLIENT_FIRST,
             field,
         };
+
         let message = text(CLIENT_FIRST, client_first)?;
         let mut parts = message.splitn(3, ',');
         let (Some(binding), Some(authorization_id), Some(bare)) =
@@ -55,11 +56,13 @@ impl ScramServer {
                 malformed("header")
             });
         }
+
         let mut attributes = Attributes::new(CLIENT_FIRST, bare);
         let username =
             unescaped(attributes.take("n", "user name")?).ok_or_else(|| malformed("user name"))?;
         let client_nonce = attributes.take_nonce()?.to_owned();
         attributes.finish()?;
+
         if !authorization_id.is_empty() {
             let name = authorization_id
                 .strip_prefix("a=")
@@ -69,6 +72,7 @@ impl ScramServer {
                 return Err(ScramError::AuthorizationId);
             }
         }
+
         let server = Self {
             hash,
             gs2_header: format!("{binding},{authorization_id},"),
@@ -106,12 +110,14 @@ impl ScramServer {
                 field: "nonce",
             });
         }
+
         let nonce = format!("{}{server_nonce}", self.client_nonce);
         let server_first = format!(
             "r={nonce},s={},i={}",
             STANDARD.encode(credential.salt()),
             credential.iterations().count()
         );
+
         let message = server_first.clone().into_bytes();
         self.challenge = Some(Challenge {
             credential: credential.clone(),
@@ -129,6 +135,7 @@ impl ScramServer {
                 message: CLIENT_FINAL,
             });
         };
+
         let message = text(CLIENT_FINAL, client_final)?;
         // The proof is the last attribute, and covers all that stands in front of it.
         let (without_proof, proof) = message.rsplit_once(",p=").unwrap_or((message, ""));
@@ -146,6 +153,7 @@ impl ScramServer {
                 message: CLIENT_FINAL,
                 field: "proof",
             })?;
+
         // The header a second time, now under the proof: nobody changed it on the way.
         if *binding != self.gs2_header.as_bytes() {
             return Err(ScramError::ChannelBinding);
@@ -169,6 +177,7 @@ impl ScramServer {
         if !self.hash.same(credential.stored_key(), &stored_key) {
             return Err(ScramError::Proof);
         }
+
         let signature = self
             .hash
             .hmac(credential.server_key(), auth_message.as_bytes());

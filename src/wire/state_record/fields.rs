@@ -1,0 +1,255 @@
+//! The record types of the state topic, and the fields of their keys and values.
+
+use std::sync::Arc;
+
+use truemirror_domain::types::{LeaderEpoch, TopicId};
+
+use crate::epochs_record::LeaderEpochsFields;
+use crate::history_record::PartitionHistoryFields;
+use crate::schema::{Layout, wire_struct};
+use crate::switch_record::SwitchFields;
+use crate::watch_record::SourceWatchFields;
+
+pub(super) const COORDINATOR: i16 = 0;
+pub(super) const LAST_MIRROR_EPOCHS: i16 = 1;
+pub(super) const PARTITION: i16 = 2;
+pub(super) const TOPIC: i16 = 3;
+pub(super) const MIRROR: i16 = 4;
+pub(super) const COPIED_ACL: i16 = 5;
+pub(super) const STOPPED_TOPIC: i16 = 6;
+pub(super) const HISTORY: i16 = 7;
+
+/// The version of every value that is written here.
+pub(crate) const VERSION: i16 = 0;
+
+pub(crate) const KEY: Layout = Layout {
+    version: VERSION,
+    flexible: false,
+};
+pub(crate) const VALUE: Layout = Layout {
+    version: VERSION,
+    flexible: true,
+};
+
+wire_struct! {
+    /// Key of the types 1, 2 and 7.
+    pub struct PartitionKey {
+        /// The mirror.
+        mirror_name: Arc<str> [0..],
+        /// The topic.
+        topic_name: Arc<str> [0..],
+        /// The partition's index.
+        partition: i32 [0..],
+    }
+}
+
+wire_struct! {
+    /// Key of type 3.
+    pub struct TopicKey {
+        /// The mirror.
+        mirror_name: Arc<str> [0..],
+        /// The topic.
+        topic_name: Arc<str> [0..],
+    }
+}
+
+wire_struct! {
+    /// Key of type 4.
+    pub struct MirrorKey {
+        /// The mirror.
+        mirror_name: Arc<str> [0..],
+    }
+}
+
+wire_struct! {
+    /// Key of type 5: the whole rule, with Kafka's numbers.
+    pub struct CopiedAclKey {
+        /// The mirror.
+        mirror_name: Arc<str> [0..],
+        /// The resource type.
+        resource_type: i8 [0..],
+        /// The resource name or its prefix.
+        resource_name: Arc<str> [0..],
+        /// The pattern type: name or prefix.
+        pattern_type: i8 [0..],
+        /// The principal.
+        principal: Arc<str> [0..],
+        /// The host of the client.
+        host: Arc<str> [0..],
+        /// The operation.
+        operation: i8 [0..],
+        /// Allow or deny.
+        permission_type: i8 [0..],
+    }
+}
+
+wire_struct! {
+    /// Key of type 6.
+    pub struct StoppedTopicKey {
+        /// The topic.
+        topic_name: Arc<str> [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 0.
+    pub struct CoordinatorFields {
+        /// The sidecar's id.
+        sidecar: Arc<str> [0..],
+        /// The random id of this run of the process.
+        incarnation: Arc<str> [0..],
+        /// `host:port`.
+        address: Arc<str> [0..],
+        /// The time of this record, in milliseconds since 1970.
+        time_ms: i64 [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 1.
+    pub struct LastMirrorEpochsFields {
+        /// The source's leader epoch of the last mirrored record.
+        last_mirror_epoch: LeaderEpoch [0..] = LeaderEpoch::NONE,
+    }
+    tagged {
+        /// The next offset after the last mirrored record.
+        0 => last_mirror_offset: i64 [0..] = -1,
+    }
+}
+
+wire_struct! {
+    /// Value of type 2. The untagged fields are those of KIP-1279's MirrorPartitionStateValue.
+    pub struct PartitionFields {
+        /// The state's number.
+        state: i8 [0..],
+        /// The number of the state before; 16 and -1 are both UNKNOWN.
+        previous_state: i8 [0..] = 16,
+        /// Failures in a row; -1: waits for an operator.
+        retry_attempt: i16 [0..],
+        /// Why it is FAILED.
+        error_message: Option<Arc<str>> [0..],
+    }
+    tagged {
+        /// Counts the records of this key.
+        0 => state_epoch: i32 [0..],
+        /// Records below this offset are adopted.
+        1 => adopted_below: i64 [0..] = -1,
+        /// The generation of our producer id.
+        2 => producer_generation: i32 [0..],
+        /// The destination topic that differs from its source; all zero: none.
+        3 => diverged_topic_id: TopicId [0..],
+        /// The first offset there that differs; -1: only another partition differs.
+        4 => diverged_at: i64 [0..] = -1,
+        /// The first offset of a gap: records that the source removed before they were copied; -1:
+        /// none.
+        5 => gap_from: i64 [0..] = -1,
+        /// The end of the gap, exclusive.
+        6 => gap_end: i64 [0..] = -1,
+        /// The copy may have missed deletions from this offset on; -1: none.
+        7 => uncertain_from: i64 [0..] = -1,
+        /// The stage of a fill: 0 none, 1 prefix, 2 filling, 3 closing, 4 cleaning.
+        80 => fill_stage: i8 [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 3.
+    pub struct TopicFields {
+        /// The number of the desired state.
+        desired_state: i8 [0..],
+        /// Counts the records of this key.
+        state_epoch: i32 [0..],
+        /// The topic's id at the source.
+        source_topic_id: TopicId [0..],
+        /// The topic's id at the destination.
+        destination_topic_id: TopicId [0..],
+        /// The values that `stop` sets back for held configs.
+        restored_configs: Vec<ConfigFields> [0..],
+    }
+    tagged {
+        /// The destination topic that is being recreated; all zero: none.
+        0 => recreating: TopicId [0..],
+        /// The ACL that denies everybody to write to the destination topic is ours.
+        1 => write_denied: bool [0..],
+        /// The id of the write fence that the mirror has set at its source; 0: none.
+        30 => fence_at_source: i64 [0..],
+        /// The id of the last write fence that the mirror has taken over at its destination; 0:
+        /// none.
+        31 => fence_taken: i64 [0..],
+        /// The principals that the mirror denies in place of that fence.
+        32 => denied_writers: Vec<Arc<str>> [0..],
+        /// The last sync of group offsets after the stop is complete.
+        2 => last_round_made: bool [0..],
+        /// The topic with the records that only the destination had.
+        3 => rescue_topic: Option<Arc<str>> [0..],
+        /// The stop first copies new partitions (1) or the whole topic (2); 0: nothing.
+        11 => stop_adds: i8 [0..],
+        /// The stop was for all topics of the mirror.
+        12 => stopped_with_all: bool [0..],
+        /// The leader epochs of the source, and the progress of a stop that raises those of the
+        /// copy.
+        60 => leader_epochs: LeaderEpochsFields [0..],
+        /// The number of the mirror's turn in its pair.
+        40 => turn: i32 [0..],
+        /// The mirror claims the topic for the first time (1) or again (2); 0: no claim.
+        41 => claim: i8 [0..],
+        /// The records in the rescue topic are not deleted or cut yet.
+        4 => rescue_is_open: bool [0..],
+        /// The number of partitions when the copy began; -1 if unknown.
+        5 => first_partitions: i32 [0..] = -1,
+        /// The watch on the source after the stop.
+        50 => source_watch: SourceWatchFields [0..],
+    }
+}
+
+wire_struct! {
+    /// One config of a topic.
+    pub struct ConfigFields {
+        /// The key.
+        name: Arc<str> [0..],
+        /// The value; null for the broker's default.
+        value: Option<Arc<str>> [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 4.
+    pub struct MirrorFields {
+        /// The source cluster's id; empty if it had none.
+        source_cluster_id: Arc<str> [0..],
+        /// The fingerprint of the coordinator's configuration.
+        fingerprint: i64 [0..],
+        /// Counts the records of this key.
+        state_epoch: i32 [0..],
+    }
+    tagged {
+        /// The mirror in the other direction.
+        40 => pair: Option<Arc<str>> [0..],
+        /// truemirror is deleting the mirror.
+        0 => deleting: bool [0..],
+        /// The running or the last switch.
+        20 => switch: SwitchFields [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 5.
+    pub struct CopiedAclFields {
+        /// The time of this record, in milliseconds since 1970.
+        time_ms: i64 [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 6.
+    pub struct StoppedTopicFields {
+        /// The mirror that stopped the topic.
+        mirror_name: Arc<str> [0..],
+        /// The destination topic's id.
+        destination_topic_id: TopicId [0..],
+    }
+    tagged {
+        /// The last turns of its partitions.
+        0 => histories: Vec<PartitionHistoryFields> [0..],
+    }
+}
