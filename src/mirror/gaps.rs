@@ -15,8 +15,8 @@ use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, sight};
 
-use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
-use truemirror_kafka::records::replica::Replica;
+use truemirror_kafka::consumer_groups::readers::{Readers, ReadersError, reading_groups};
+use truemirror_kafka::records::replica::{Replica, ReplicaError};
 
 use super::context::{Context, TimedCluster};
 use super::effects::{Effects, PartitionAction};
@@ -40,7 +40,7 @@ impl Gaps {
 
     pub(super) fn groups_read(
         &mut self,
-        readers: &Result<Readers, String>,
+        readers: &Result<Readers, ReadersError>,
         partitions: &mut Partitions,
         effects: &mut Effects,
     ) {
@@ -73,12 +73,12 @@ impl Gaps {
     }
 }
 
-fn reader_of(topic: &str, readers: &Result<Readers, String>) -> Reader {
+fn reader_of(topic: &str, readers: &Result<Readers, ReadersError>) -> Reader {
     match readers {
         Ok(readers) => readers
             .get(topic)
             .map_or(Reader::Nobody, |group| Reader::Group(group.to_string())),
-        Err(error) => Reader::Unknown(error.clone()),
+        Err(error) => Reader::Unknown(error.to_string()),
     }
 }
 
@@ -221,7 +221,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
 
 /// The offset of the first batch of another producer, or the end of the range. Clients may have
 /// failed over while no process ran, and the trim must not remove their records.
-async fn find_own_end(replica: Replica<'_>, range: Range<i64>) -> Result<i64, String> {
+async fn find_own_end(replica: Replica<'_>, range: Range<i64>) -> Result<i64, ReplicaError> {
     let mut position = range.start;
     while position < range.end {
         let (batches, next) = replica.read(position).await?;
@@ -238,7 +238,7 @@ pub(super) fn own_end_read(
     partitions: &mut Partitions,
     key: PartitionKey,
     log_end: i64,
-    response: Result<i64, String>,
+    response: Result<i64, ReplicaError>,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -269,7 +269,7 @@ pub(super) fn own_end_read(
                 mirror = %cx.name,
                 topic = %name.topic,
                 partition = name.partition,
-                error,
+                error = error.to_string(),
                 "the empty records of a gap are read later"
             );
             cx.parts.destination.request_refresh();

@@ -14,11 +14,12 @@ use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::status::OpenTransaction;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::consumer_groups::readers::Readers;
+use truemirror_kafka::consumer_groups::readers::{Readers, ReadersError};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::offsets::PartitionError;
 use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetcher};
+use truemirror_kafka::records::replica::ReplicaError;
 use truemirror_takeover::TakeoverError;
 use truemirror_verify::PartitionReport;
 use truemirror_verify::alignment::Alignment;
@@ -80,14 +81,14 @@ pub(crate) enum Response {
         source_ends: Vec<(Tag, SourceEnds)>,
         destination_high_watermarks: Vec<(Tag, i64)>,
     },
-    Readers(Result<Readers, String>),
+    Readers(Result<Readers, ReadersError>),
     ShareGroups(Search),
     OwnEnd {
         key: PartitionKey,
         /// The end of a stopped log with a gap.
         log_end: i64,
         /// The end of truemirror's own batches in this log.
-        own_end: Result<i64, String>,
+        own_end: Result<i64, ReplicaError>,
     },
     Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),

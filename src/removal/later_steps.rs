@@ -135,7 +135,8 @@ impl Subject<'_> {
         }
 
         let transactions = listing(self.destination, self.settings.request_timeout).await;
-        if transactions.map_err(Unknown)? == Listing::Denied {
+        let transactions = transactions.map_err(|error| Unknown(error.to_string()))?;
+        if transactions == Listing::Denied {
             found.push(Obstacle::hidden_transactions());
         }
         Ok(found)

@@ -68,7 +68,7 @@ impl Switcher {
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let markers = open_transactions(&context.source, context.request_timeout).await;
-        let markers = markers.map_err(Event::Waiting)?;
+        let markers = markers.map_err(|error| Event::Waiting(error.to_string()))?;
 
         let pending = markers
             .into_iter()

@@ -190,7 +190,9 @@ impl Switcher {
     async fn active_producers(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
         let states_by_partition =
-            transactions::producers(&context.source, partitions, context.request_timeout).await?;
+            transactions::producers(&context.source, partitions, context.request_timeout)
+                .await
+                .map_err(|error| error.to_string())?;
         let since_ms = (context.wall_clock_ms)().saturating_sub(RECENT_MS);
 
         let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();

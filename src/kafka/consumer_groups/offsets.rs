@@ -415,7 +415,8 @@ fn coordinators_in(
 /// coordinator. Sends no request without offsets.
 #[truemirror_host::boxed]
 pub async fn commit_at(
-    (cluster, coordinator): (&Cluster, BrokerId),
+    cluster: &Cluster,
+    coordinator: BrokerId,
     group: &Arc<str>,
     is_share: bool,
     offsets: &BTreeMap<TopicPartition, Committed>,

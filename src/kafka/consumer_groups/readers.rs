@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use kafka_protocol::messages::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::types::BrokerId;
@@ -20,9 +21,9 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::describe_groups;
 use crate::cluster::{Cluster, Lane};
-use crate::consumer_groups::offsets::{list_groups, read_offsets};
+use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
 use crate::consumer_groups::share_offsets::knows_share_groups;
-use crate::network::connection::Connection;
+use crate::network::connection::{Connection, RequestError};
 
 /// The most groups in one request. The response must fit into a frame.
 const GROUPS_AT_ONCE: usize = 50;
@@ -30,30 +31,89 @@ const GROUPS_AT_ONCE: usize = 50;
 /// For each topic that groups read, one of these groups.
 pub type Readers = BTreeMap<Arc<str>, Arc<str>>;
 
-fn message(error: impl std::error::Error + 'static) -> String {
-    chain(&error).to_string()
+/// Why the readers are unknown, so that any topic may have one. The text includes all causes.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ReadersError {
+    #[error("no broker is known")]
+    NoBroker,
+    #[error("broker {broker}: {cause}")]
+    Broker {
+        broker: BrokerId,
+        cause: CoordinatorError,
+    },
 }
 
-/// The readers of all topics. The error is a message: a broker or a group is unknown, so any topic
-/// may have a reader.
+/// Why the groups of one broker are unknown.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CoordinatorError {
+    #[error("{}", chain(.0))]
+    Call(GroupCallError),
+    #[error("group {group} cannot be described: {code}")]
+    Refused { group: Arc<str>, code: ErrorCode },
+}
+
+impl From<RequestError> for CoordinatorError {
+    fn from(error: RequestError) -> Self {
+        Self::Call(error.into())
+    }
+}
+
+/// The readers of all topics. Fails unless every broker describes all of its groups.
 #[truemirror_host::boxed]
-pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Readers, String> {
-    let known = cluster.leaders();
-    let mut reads = Vec::new();
-    for broker in known.brokers.keys() {
-        reads.push(read_at(cluster, *broker, timeout));
+pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Readers, ReadersError> {
+    let leaders = cluster.leaders();
+    let mut requests = Vec::new();
+    for broker in leaders.brokers.keys() {
+        requests.push(read_at(cluster, *broker, timeout));
     }
-    if reads.is_empty() {
-        return Err("no broker is known".to_owned());
+    if requests.is_empty() {
+        return Err(ReadersError::NoBroker);
     }
+    let responses = join_all(requests).await;
+
     let mut readers = Readers::new();
-    for (broker, found) in known.brokers.keys().zip(join_all(reads).await) {
-        readers.extend(found.map_err(|error| {
-            cluster.request_refresh();
-            format!("broker {broker}: {error}")
-        })?);
+    for (&broker, response) in leaders.brokers.keys().zip(responses) {
+        match response {
+            Ok(at_broker) => readers.extend(at_broker),
+            Err(cause) => {
+                cluster.request_refresh();
+                return Err(ReadersError::Broker { broker, cause });
+            }
+        }
     }
     Ok(readers)
+}
+
+/// The groups that may have members, by the requests that describe them.
+#[derive(Default)]
+struct ActiveGroups {
+    classic: Vec<Arc<str>>,
+    /// Groups with the consumer protocol of KIP-848.
+    newer: Vec<Arc<str>>,
+    streams: Vec<Arc<str>>,
+    shares: Vec<Arc<str>>,
+}
+
+impl ActiveGroups {
+    fn among(listed_groups: Vec<ListedGroup>, knows_shares: bool) -> Self {
+        let mut active = Self::default();
+        for listed in listed_groups {
+            if matches!(listed.group_state.as_str(), "Empty" | "Dead") {
+                continue;
+            }
+
+            let has_type = |name: &str| listed.group_type.eq_ignore_ascii_case(name);
+            let groups = match group_kind(&listed.protocol_type, &listed.group_type) {
+                GroupKind::Consumer if has_type("consumer") => &mut active.newer,
+                GroupKind::Consumer if has_type("streams") => &mut active.streams,
+                GroupKind::Consumer => &mut active.classic,
+                GroupKind::Share if knows_shares => &mut active.shares,
+                GroupKind::Share | GroupKind::Other => continue,
+            };
+            groups.push(listed.group_id.as_str().into());
+        }
+        active
+    }
 }
 
 /// The readers among the groups that a broker coordinates.
@@ -61,54 +121,48 @@ async fn read_at(
     cluster: &Cluster,
     broker: BrokerId,
     timeout: Duration,
-) -> Result<Readers, String> {
+) -> Result<Readers, CoordinatorError> {
     let connection = cluster.broker(broker, Lane::Groups).await;
-    let connection = connection.map_err(message)?;
-    let mut classic = Vec::new();
-    let mut newer = Vec::new();
-    let mut streams = Vec::new();
-    let mut shares = Vec::new();
-    for listed in list_groups(&connection, timeout).await.map_err(message)? {
-        let is = |name: &str| listed.group_type.eq_ignore_ascii_case(name);
-        let groups: &mut Vec<Arc<str>> = match group_kind(&listed.protocol_type, &listed.group_type)
-        {
-            _ if matches!(listed.group_state.as_str(), "Empty" | "Dead") => continue,
-            GroupKind::Consumer if is("consumer") => &mut newer,
-            GroupKind::Consumer if is("streams") => &mut streams,
-            GroupKind::Consumer => &mut classic,
-            GroupKind::Share if knows_share_groups(&connection) => &mut shares,
-            GroupKind::Share | GroupKind::Other => continue,
-        };
-        groups.push(listed.group_id.as_str().into());
-    }
+    let connection = connection.map_err(|error| CoordinatorError::Call(error.into()))?;
+    let listed = list_groups(&connection, timeout).await;
+    let listed = listed.map_err(CoordinatorError::Call)?;
+    let active = ActiveGroups::among(listed, knows_share_groups(&connection));
+
     let mut readers = Readers::new();
-    let mut consumers = streams;
-    for groups in classic.chunks(GROUPS_AT_ONCE) {
-        let described = describe_groups(&connection, groups, timeout).await;
-        for group in described.map_err(message)? {
+    let mut consumers = active.streams;
+    for groups in active.classic.chunks(GROUPS_AT_ONCE) {
+        for group in describe_groups(&connection, groups, timeout).await? {
             let name: Arc<str> = group.group_id.as_str().into();
             granted(&name, ErrorCode(group.error_code).ok())?;
-            if !group.members.is_empty() && group.protocol_data.as_str() != PROTOCOL {
+
+            // The group of truemirror's own processes owns partitions too, but reads none.
+            let is_ours = group.protocol_data.as_str() == PROTOCOL;
+            if !group.members.is_empty() && !is_ours {
                 let topics = assigned_topics(&group).into_iter();
                 readers.extend(topics.map(|topic| (topic, Arc::clone(&name))));
                 consumers.push(name);
             }
         }
     }
-    for groups in newer.chunks(GROUPS_AT_ONCE) {
+    for groups in active.newer.chunks(GROUPS_AT_ONCE) {
         readers.extend(newer_assignments(&connection, groups, timeout).await?);
     }
-    consumers.extend(newer);
-    let commits = read_offsets(&connection, &consumers, &shares, timeout).await;
-    for (group, offsets) in commits.map_err(message)? {
+    consumers.extend(active.newer);
+
+    // A commit counts too, because a group has no assignment during a rebalance.
+    let commits = read_offsets(&connection, &consumers, &active.shares, timeout).await?;
+    for (group, offsets) in commits {
         let partitions = granted(&group, offsets)?.into_keys();
         readers.extend(partitions.map(|partition| (partition.topic, Arc::clone(&group))));
     }
     Ok(readers)
 }
 
-fn granted<T>(group: &str, outcome: Result<T, ErrorCode>) -> Result<T, String> {
-    outcome.map_err(|code| format!("group {group} cannot be described: {code}"))
+fn granted<T>(group: &Arc<str>, outcome: Result<T, ErrorCode>) -> Result<T, CoordinatorError> {
+    outcome.map_err(|code| CoordinatorError::Refused {
+        group: Arc::clone(group),
+        code,
+    })
 }
 
 /// The topics in the assignments of a classic group. During a rebalance it has none.
@@ -128,10 +182,11 @@ async fn newer_assignments(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
-) -> Result<Readers, String> {
+) -> Result<Readers, CoordinatorError> {
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(groups.iter().map(|group| text(group)).collect());
-    let response = connection.call(&request, timeout).await.map_err(message)?;
+    let response = connection.call(&request, timeout).await?;
+
     let mut readers = Readers::new();
     for group in response.groups {
         let name: Arc<str> = group.group_id.as_str().into();

@@ -1,18 +1,43 @@
 //! Looks up times in a log, as `offsetsForTimes` of a `read_committed` consumer does. Must not
 //! retry.
-//!
-//! An error is a message: the leader is unknown, has not responded, or refuses.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_wire::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
+use crate::network::errors::{ConnectError, RequestError};
+
+/// A failed look-up. The text includes all causes.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("the {side} does not look up a time in {partition}: {cause}")]
+pub struct LookUpError {
+    pub side: Side,
+    pub partition: TopicPartition,
+    pub cause: LookUpCause,
+}
+
+/// Why the leader gives no offset for a time.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum LookUpCause {
+    #[error("it has no leader")]
+    NoLeader,
+    #[error("{}", chain(.0))]
+    Connect(ConnectError),
+    #[error("{}", chain(.0))]
+    Request(RequestError),
+    #[error("the response lacks the partition")]
+    LeftOut,
+    #[error("{0}")]
+    Refused(ErrorCode),
+}
 
 /// The place and the time of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,20 +53,30 @@ pub async fn look_up(
     partition: &TopicPartition,
     time: i64,
     timeout: Duration,
-) -> Result<Option<Timed>, String> {
-    let failed = |cause: String| {
+) -> Result<Option<Timed>, LookUpError> {
+    let outcome = ask_leader(cluster, partition, time, timeout).await;
+    outcome.map_err(|cause| {
+        // The partition may have another leader.
         cluster.request_refresh();
-        format!(
-            "the {} does not look up a time in {partition}: {cause}",
-            cluster.side()
-        )
-    };
-    let (leader, _) = cluster
-        .leader(partition)
-        .ok_or_else(|| failed("it has no leader".to_owned()))?;
+        LookUpError {
+            side: cluster.side(),
+            partition: partition.clone(),
+            cause,
+        }
+    })
+}
+
+async fn ask_leader(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    time: i64,
+    timeout: Duration,
+) -> Result<Option<Timed>, LookUpCause> {
+    let (leader, _) = cluster.leader(partition).ok_or(LookUpCause::NoLeader)?;
     let connection = cluster.broker(leader, Lane::Compare).await;
-    let connection = connection.map_err(|error| failed(chain(&error).to_string()))?;
-    let wanted = ListOffsetsPartition {
+    let connection = connection.map_err(LookUpCause::Connect)?;
+
+    let requested = ListOffsetsPartition {
         partition_index: partition.partition,
         current_leader_epoch: LeaderEpoch::NONE,
         // Negative times stand for the ends of the log.
@@ -52,22 +87,18 @@ pub async fn look_up(
         isolation_level: 1,
         topics: vec![ListOffsetsTopic {
             name: Arc::clone(&partition.topic),
-            partitions: vec![wanted],
+            partitions: vec![requested],
         }],
     };
     let response = connection.call(&request, timeout).await;
-    let topics = response
-        .map_err(|error| failed(chain(&error).to_string()))?
-        .topics;
-    let found = topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let found = found.ok_or_else(|| failed("the response lacks the partition".to_owned()))?;
-    found
-        .error_code
-        .ok()
-        .map_err(|code| failed(code.to_string()))?;
-    Ok((found.offset >= 0).then_some(Timed {
-        offset: found.offset,
-        timestamp: found.timestamp,
+    let topics = response.map_err(LookUpCause::Request)?.topics;
+
+    let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+    let listed = partitions.next().ok_or(LookUpCause::LeftOut)?;
+    listed.error_code.ok().map_err(LookUpCause::Refused)?;
+    Ok((listed.offset >= 0).then_some(Timed {
+        offset: listed.offset,
+        timestamp: listed.timestamp,
     }))
 }
 
@@ -78,16 +109,18 @@ pub(crate) async fn latest_time(
     partition: &TopicPartition,
     limit: i64,
     timeout: Duration,
-) -> Result<i64, String> {
-    let mut found = -1;
-    let mut possible = limit;
+) -> Result<i64, LookUpError> {
+    // The result lies between these two bounds.
+    let mut lower = -1;
+    let mut upper = limit;
     let mut tried = limit;
-    while found < possible {
+
+    while lower < upper {
         match look_up(cluster, partition, tried, timeout).await? {
-            Some(record) => found = record.timestamp.clamp(tried, possible),
-            None => possible = tried.saturating_sub(1),
+            Some(record) => lower = record.timestamp.clamp(tried, upper),
+            None => upper = tried.saturating_sub(1),
         }
-        tried = found.saturating_add(1).midpoint(possible);
+        tried = lower.saturating_add(1).midpoint(upper);
     }
-    Ok(found)
+    Ok(lower)
 }

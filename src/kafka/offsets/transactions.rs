@@ -12,16 +12,18 @@ use kafka_protocol::messages::{
 };
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::transactions::{PendingMarker, UndecidedRecords};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicPartition};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::producers::ProducerState;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::describe_producers;
 use super::log_ends::by_leader;
+use super::{PartitionError, describe_producers};
 use crate::cluster::tools::in_prose;
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
+use crate::network::errors::{ConnectError, RequestError};
 
 /// The states of a transaction whose markers are not all written.
 const OPEN: [&str; 4] = [
@@ -33,6 +35,39 @@ const OPEN: [&str; 4] = [
 
 /// The leaders of this topic are the transaction coordinators.
 const TRANSACTION_STATE: &str = "__transaction_state";
+
+/// Why the transactions or the producers of a cluster are unknown. The text includes all causes.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum TransactionsError {
+    #[error("{}", chain(.0))]
+    Connect(ConnectError),
+    #[error("{}", chain(.0))]
+    Request(RequestError),
+    /// A coordinator moves, or still loads its state.
+    #[error("{0}")]
+    CoordinatorNotReady(ErrorCode),
+    #[error("{side} broker {broker} does not list its transactions: {cause}")]
+    NotListed {
+        side: Side,
+        broker: BrokerId,
+        cause: Box<Self>,
+    },
+    #[error("partition {partition} of {TRANSACTION_STATE} has no leader at the {side}")]
+    NoCoordinator { side: Side, partition: i32 },
+    #[error("the {0} gives an empty response to DescribeTransactions")]
+    EmptyResponse(Side),
+    #[error("{partition} has no leader at the {side}")]
+    NoLeader {
+        side: Side,
+        partition: TopicPartition,
+    },
+    /// The leader does not describe the producers of this partition.
+    #[error("{partition}: {cause}")]
+    Partition {
+        partition: TopicPartition,
+        cause: PartitionError,
+    },
+}
 
 /// Which transactions the coordinators of a cluster list for us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +94,7 @@ pub async fn transactional_ids(
         let connection = cluster.broker(broker, Lane::Compare).await.ok()?;
         connection.call(request, timeout).await.ok()
     });
+
     let responses = join_all(requests).await.into_iter().flatten();
     let states = responses.flat_map(|response| response.transaction_states);
     states
@@ -76,7 +112,7 @@ pub async fn transactional_ids(
 pub async fn open_transactions(
     cluster: &Cluster,
     timeout: Duration,
-) -> Result<Vec<PendingMarker>, String> {
+) -> Result<Vec<PendingMarker>, TransactionsError> {
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
     open_at_each(cluster, &brokers, timeout).await
 }
@@ -85,20 +121,23 @@ async fn open_at_each(
     cluster: &Cluster,
     brokers: &[BrokerId],
     timeout: Duration,
-) -> Result<Vec<PendingMarker>, String> {
+) -> Result<Vec<PendingMarker>, TransactionsError> {
     let requests = brokers
         .iter()
         .map(|broker| open_at(cluster, *broker, timeout));
     let responses = join_all(requests).await;
+
     let side = cluster.side();
-    let mut open = Vec::new();
-    for (broker, response) in brokers.iter().zip(responses) {
-        let unlisted = |error: String| {
-            format!("{side} broker {broker} does not list its transactions: {error}")
+    let mut markers = Vec::new();
+    for (&broker, response) in brokers.iter().zip(responses) {
+        let not_listed = |cause| TransactionsError::NotListed {
+            side,
+            broker,
+            cause: Box::new(cause),
         };
-        open.extend(response.map_err(unlisted)?);
+        markers.extend(response.map_err(not_listed)?);
     }
-    Ok(open)
+    Ok(markers)
 }
 
 /// Like [`open_transactions`], but fails unless every coordinator is among the brokers that are
@@ -107,15 +146,16 @@ async fn open_at_each(
 pub async fn pending_markers(
     cluster: &Cluster,
     timeout: Duration,
-) -> Result<Vec<PendingMarker>, String> {
+) -> Result<Vec<PendingMarker>, TransactionsError> {
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let connection = connection.map_err(TransactionsError::Connect)?;
+
     let topic = MetadataRequestTopic::default().with_name(Some(text(TRANSACTION_STATE)));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
     let response = connection.call(&request, timeout).await;
-    let response = response.map_err(|error| chain(&error).to_string())?;
+    let response = response.map_err(TransactionsError::Request)?;
 
     let brokers: Vec<_> = response
         .brokers
@@ -126,12 +166,13 @@ pub async fn pending_markers(
     // The response has no partitions if the cluster never had a transaction, or if we may not
     // describe the topic.
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    if let Some(unled) = partitions.find(|one| !brokers.contains(&BrokerId(one.leader_id.0))) {
-        return Err(format!(
-            "partition {} of {TRANSACTION_STATE} has no leader at the {}",
-            unled.partition_index,
-            cluster.side()
-        ));
+    let leaderless =
+        partitions.find(|partition| !brokers.contains(&BrokerId(partition.leader_id.0)));
+    if let Some(partition) = leaderless {
+        return Err(TransactionsError::NoCoordinator {
+            side: cluster.side(),
+            partition: partition.partition_index,
+        });
     }
 
     // The next try needs the address of a broker that has just joined.
@@ -140,9 +181,9 @@ pub async fn pending_markers(
 }
 
 /// Finds out whether [`open_transactions`] is complete.
-pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, String> {
+pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, TransactionsError> {
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let connection = connection.map_err(TransactionsError::Connect)?;
     if !lists_transactions(&connection) {
         return Ok(Listing::Unsupported);
     }
@@ -151,18 +192,13 @@ pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, St
     // the id.
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*")]);
     let response = connection.call(&request, timeout).await;
-    let response = response.map_err(|error| chain(&error).to_string())?;
-    match response
-        .transaction_states
-        .first()
-        .map(|state| ErrorCode(state.error_code))
-    {
+    let response = response.map_err(TransactionsError::Request)?;
+
+    let state = response.transaction_states.first();
+    match state.map(|state| ErrorCode(state.error_code)) {
         Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) => Ok(Listing::Denied),
         Some(_) => Ok(Listing::Complete),
-        None => Err(format!(
-            "the {} gives an empty response to DescribeTransactions",
-            cluster.side()
-        )),
+        None => Err(TransactionsError::EmptyResponse(cluster.side())),
     }
 }
 
@@ -171,27 +207,32 @@ pub async fn producers(
     cluster: &Cluster,
     names: &[TopicPartition],
     timeout: Duration,
-) -> Result<BTreeMap<TopicPartition, Vec<ProducerState>>, String> {
+) -> Result<BTreeMap<TopicPartition, Vec<ProducerState>>, TransactionsError> {
     let leaders = by_leader(cluster, names).into_iter();
     let requests = leaders.map(|(leader, led)| async move {
         let led: Vec<_> = led.into_iter().map(|(name, _)| name).collect();
         let connection = cluster.broker(leader, Lane::Control).await;
-        let connection = connection.map_err(|error| chain(&error).to_string())?;
-        let found = describe_producers(&connection, &led, timeout).await;
-        found.map_err(|error| chain(&error).to_string())
+        let connection = connection.map_err(TransactionsError::Connect)?;
+        let response = describe_producers(&connection, &led, timeout).await;
+        response.map_err(TransactionsError::Request)
     });
 
-    let mut found = BTreeMap::new();
+    let mut producers = BTreeMap::new();
     for response in join_all(requests).await {
-        for (name, states) in response? {
-            let states = states.map_err(|error| format!("{name}: {error}"))?;
-            found.insert(name, states);
+        for (partition, states) in response? {
+            match states {
+                Ok(states) => producers.insert(partition, states),
+                Err(cause) => return Err(TransactionsError::Partition { partition, cause }),
+            };
         }
     }
 
-    match names.iter().find(|name| !found.contains_key(*name)) {
-        Some(name) => Err(format!("{name} has no leader at the {}", cluster.side())),
-        None => Ok(found),
+    match names.iter().find(|name| !producers.contains_key(*name)) {
+        Some(name) => Err(TransactionsError::NoLeader {
+            side: cluster.side(),
+            partition: name.clone(),
+        }),
+        None => Ok(producers),
     }
 }
 
@@ -200,51 +241,53 @@ pub async fn undecided_records(
     cluster: &Cluster,
     names: &[TopicPartition],
     timeout: Duration,
-) -> Result<Vec<UndecidedRecords>, String> {
-    let mut found = Vec::new();
+) -> Result<Vec<UndecidedRecords>, TransactionsError> {
+    let mut undecided = Vec::new();
     for (partition, mut states) in producers(cluster, names, timeout).await? {
         states.retain(|state| state.current_txn_start_offset >= 0);
         states.sort_by_key(|state| state.current_txn_start_offset);
-        found.extend(states.into_iter().map(|state| UndecidedRecords {
+        undecided.extend(states.into_iter().map(|state| UndecidedRecords {
             partition: partition.clone(),
             producer_id: state.producer_id,
             start_offset: state.current_txn_start_offset,
         }));
     }
-    Ok(found)
+    Ok(undecided)
 }
 
 fn lists_transactions(connection: &Connection) -> bool {
-    connection.version_of::<ListTransactionsRequest>().is_ok()
-        && connection
-            .version_of::<DescribeTransactionsRequest>()
-            .is_ok()
+    let lists = connection.version_of::<ListTransactionsRequest>();
+    let describes = connection.version_of::<DescribeTransactionsRequest>();
+    lists.is_ok() && describes.is_ok()
 }
 
 async fn open_at(
     cluster: &Cluster,
     broker: BrokerId,
     timeout: Duration,
-) -> Result<Vec<PendingMarker>, String> {
+) -> Result<Vec<PendingMarker>, TransactionsError> {
     let connection = cluster.broker(broker, Lane::Control).await;
-    let connection = connection.map_err(|error| chain(&error).to_string())?;
-    let mut open = Vec::new();
+    let connection = connection.map_err(TransactionsError::Connect)?;
     if !lists_transactions(&connection) {
-        return Ok(open);
+        return Ok(Vec::new());
     }
+
     let states = OPEN.into_iter().map(text).collect();
     let request = ListTransactionsRequest::default().with_state_filters(states);
     let listed = connection.call(&request, timeout).await;
-    let listed = listed.map_err(|error| chain(&error).to_string())?;
+    let listed = listed.map_err(TransactionsError::Request)?;
     ensure_coordinator(ErrorCode(listed.error_code))?;
     if listed.transaction_states.is_empty() {
-        return Ok(open);
+        return Ok(Vec::new());
     }
+
     let ids = listed.transaction_states.into_iter();
     let ids = ids.map(|state| state.transactional_id).collect();
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
     let described = connection.call(&request, timeout).await;
-    let described = described.map_err(|error| chain(&error).to_string())?;
+    let described = described.map_err(TransactionsError::Request)?;
+
+    let mut markers = Vec::new();
     for state in described.transaction_states {
         ensure_coordinator(ErrorCode(state.error_code))?;
         // The transaction has ended since the first request.
@@ -255,14 +298,14 @@ async fn open_at(
         let id: Arc<str> = Arc::from(state.transactional_id.as_str());
         for added in &state.topics {
             let topic: Arc<str> = Arc::from(added.topic.as_str());
-            open.extend(added.partitions.iter().map(|index| PendingMarker {
+            markers.extend(added.partitions.iter().map(|index| PendingMarker {
                 transactional_id: Arc::clone(&id),
                 producer_id: ProducerId(state.producer_id.0),
                 partition: TopicPartition::of(&topic, *index),
             }));
         }
     }
-    Ok(open)
+    Ok(markers)
 }
 
 /// Says that the cluster waits for this marker, and what ends the wait.
@@ -279,9 +322,9 @@ pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
 
 /// A coordinator that moves or loads may have transactions that it does not show. Other errors do
 /// not pass by a retry.
-fn ensure_coordinator(code: ErrorCode) -> Result<(), String> {
-    match code.is_of_coordinator() {
-        true => Err(code.to_string()),
-        false => Ok(()),
+fn ensure_coordinator(code: ErrorCode) -> Result<(), TransactionsError> {
+    if code.is_of_coordinator() {
+        return Err(TransactionsError::CoordinatorNotReady(code));
     }
+    Ok(())
 }

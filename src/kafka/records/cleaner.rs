@@ -1,8 +1,6 @@
 //! Observes the log cleaner of the destination: whether it can remove fillers, whether brokers show
 //! the configs of a stage, and whether a replica still has a filler. Must not change configs:
 //! `sync::configs::bulk_fill` does.
-//!
-//! An error is a message: a broker has not responded, and the caller sends the request again.
 
 use std::ops::Range;
 use std::slice::from_ref;
@@ -24,13 +22,14 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::{Records, RecordsError};
 
 use crate::admin::{
-    AdminError, Configs, describe_broker_configs, describe_some_configs, effective, passes,
-    topic_configs, validate_topic_configs,
+    AdminError, Configs, Refusal, describe_broker_configs, describe_some_configs, effective,
+    passes, topic_configs, validate_topic_configs,
 };
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
-use crate::offsets::times::latest_time;
-use crate::records::replica::Replica;
+use crate::network::errors::{ConnectError, RequestError};
+use crate::offsets::times::{LookUpError, latest_time};
+use crate::records::replica::{Replica, ReplicaError};
 
 /// One scan reads about this much, so that the scans of other replicas get their turn.
 const SCAN_BYTES: usize = 64 << 20;
@@ -49,8 +48,30 @@ pub enum Scan {
     ReadUpTo(i64),
 }
 
-fn message(error: impl std::error::Error + 'static) -> String {
-    chain(&error).to_string()
+/// Why an observation has no result, so that the caller must try again. The text includes all
+/// causes.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanerError {
+    /// No broker of the cluster can be reached.
+    #[error("{}", chain(.0))]
+    Connect(ConnectError),
+    #[error("cannot reach destination broker {broker}: {}", chain(.cause))]
+    ConnectToBroker {
+        broker: BrokerId,
+        cause: ConnectError,
+    },
+    #[error("{}", chain(.0))]
+    Request(RequestError),
+    #[error("{}", chain(.0))]
+    Admin(AdminError),
+    #[error("DescribeConfigs of topic {topic} was refused: {refusal}")]
+    ConfigsRefused { topic: Arc<str>, refusal: Refusal },
+    #[error("the response to DescribeConfigs does not contain topic {topic}")]
+    ConfigsLeftOut { topic: Arc<str> },
+    #[error("{0}")]
+    Replica(ReplicaError),
+    #[error("{}", chain(.0))]
+    Records(RecordsError),
 }
 
 /// True if a broker has refused a request, and would refuse it again.
@@ -68,18 +89,23 @@ pub async fn obstacle(
     replicas: &[BrokerId],
     is_begun: bool,
     timeout: Duration,
-) -> Result<Option<String>, String> {
-    let connection = destination.any(Lane::Control).await.map_err(message)?;
-    // First, because the caller has only just read `is_begun`.
-    let own = topic_configs(&describe(&connection, topic, timeout).await?).own;
+) -> Result<Option<String>, CleanerError> {
+    let connection = destination.any(Lane::Control).await;
+    let connection = connection.map_err(CleanerError::Connect)?;
+
+    // The policy is read first, because the caller has only just read `is_begun`.
+    let configs = describe(&connection, topic, timeout).await?;
+    let own = topic_configs(&configs).own;
     if !is_begun && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
         return Ok(Some(format!(
             "the cleaner does not work on the destination topic, because it has {POLICY}=delete"
         )));
     }
-    if let Some(found) = Box::pin(broker_obstacle(destination, replicas, timeout)).await? {
-        return Ok(Some(found));
+
+    if let Some(obstacle) = Box::pin(broker_obstacle(destination, replicas, timeout)).await? {
+        return Ok(Some(obstacle));
     }
+
     for stage in [FillStage::Filling, FillStage::Closing, FillStage::Cleaning] {
         let changes: Vec<Wanted> = stage_configs(stage)
             .iter()
@@ -91,28 +117,30 @@ pub async fn obstacle(
                 return Ok(Some(format!(
                     "the destination refuses the topic configs that make its cleaner remove \
                      fillers: {}",
-                    message(error)
+                    chain(&error)
                 )));
             }
-            Err(error) => return Err(message(error)),
+            Err(error) => return Err(CleanerError::Admin(error)),
         }
     }
     Ok(None)
 }
 
-/// Why the cleaner of one of these brokers might not remove fillers.
+/// Why the cleaner of one of these brokers might not remove fillers. An obstacle at one broker
+/// counts more than an error at another.
 pub async fn broker_obstacle(
     destination: &Cluster,
     brokers: &[BrokerId],
     timeout: Duration,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CleanerError> {
     let mut reads = Vec::new();
     for broker in brokers {
-        reads.push(fault(destination, *broker, timeout));
+        reads.push(fault_at(destination, *broker, timeout));
     }
+
     let mut outcome = Ok(None);
-    for (broker, found) in brokers.iter().zip(join_all(reads).await) {
-        match found {
+    for (broker, result) in brokers.iter().zip(join_all(reads).await) {
+        match result {
             Ok(None) => {}
             Ok(Some(fault)) => {
                 return Ok(Some(format!(
@@ -125,15 +153,16 @@ pub async fn broker_obstacle(
     outcome
 }
 
-async fn fault(
+async fn fault_at(
     destination: &Cluster,
     broker: BrokerId,
     timeout: Duration,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CleanerError> {
     // A first copy must not wait for a broker that is down.
     if !destination.leaders().brokers.contains_key(&broker) {
         return Ok(Some("cannot run, because the broker is offline".to_owned()));
     }
+
     let connection = connect(destination, broker).await?;
     match describe_broker_configs(&connection, broker, timeout).await {
         Ok(configs) => Ok(cleaner_fault(&effective(&configs))),
@@ -146,9 +175,9 @@ async fn fault(
         }
         Err(error) if is_lasting(&error) => Ok(Some(format!(
             "may be off: truemirror cannot read its settings: {}",
-            message(error)
+            chain(&error)
         ))),
-        Err(error) => Err(message(error)),
+        Err(error) => Err(CleanerError::Admin(error)),
     }
 }
 
@@ -157,11 +186,11 @@ pub async fn compaction_lag(
     cluster: &Cluster,
     topic: &Arc<str>,
     timeout: Duration,
-) -> Result<i64, String> {
-    let connection = cluster.any(Lane::Control).await.map_err(message)?;
-    Ok(compaction_lag_ms(&effective(
-        &describe(&connection, topic, timeout).await?,
-    )))
+) -> Result<i64, CleanerError> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(CleanerError::Connect)?;
+    let configs = describe(&connection, topic, timeout).await?;
+    Ok(compaction_lag_ms(&effective(&configs)))
 }
 
 /// The latest time that a segment with fillers may have. The cleaner reads neither a segment that
@@ -174,7 +203,7 @@ pub async fn horizon(
     now_ms: i64,
     lag_ms: i64,
     timeout: Duration,
-) -> Result<i64, String> {
+) -> Result<i64, LookUpError> {
     let latest = latest_time(source, partition, now_ms.saturating_sub(lag_ms), timeout).await?;
     Ok(latest.saturating_sub(ROLL_MS))
 }
@@ -187,7 +216,7 @@ pub async fn shows(
     brokers: &[BrokerId],
     stage: FillStage,
     timeout: Duration,
-) -> Result<Option<i64>, String> {
+) -> Result<Option<i64>, CleanerError> {
     let mut lag_ms = None;
     for broker in brokers {
         let connection = connect(destination, *broker).await?;
@@ -200,14 +229,11 @@ pub async fn shows(
     Ok(lag_ms)
 }
 
-async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, String> {
+async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, CleanerError> {
     let connection = destination.broker(broker, Lane::Control).await;
-    connection.map_err(|error| {
+    connection.map_err(|cause| {
         destination.request_refresh();
-        format!(
-            "cannot reach destination broker {broker}: {}",
-            message(error)
-        )
+        CleanerError::ConnectToBroker { broker, cause }
     })
 }
 
@@ -215,16 +241,15 @@ async fn describe(
     connection: &Connection,
     topic: &Arc<str>,
     timeout: Duration,
-) -> Result<Configs, String> {
-    let found = describe_some_configs(connection, from_ref(topic), &KEYS, timeout).await;
-    match found.map_err(message)?.pop() {
+) -> Result<Configs, CleanerError> {
+    let response = describe_some_configs(connection, from_ref(topic), &KEYS, timeout).await;
+    let mut results = response.map_err(CleanerError::Request)?;
+
+    let topic = Arc::clone(topic);
+    match results.pop() {
         Some((_, Ok(configs))) => Ok(configs),
-        Some((_, Err(refusal))) => Err(format!(
-            "DescribeConfigs of topic {topic} was refused: {refusal}"
-        )),
-        None => Err(format!(
-            "the response to DescribeConfigs does not contain topic {topic}"
-        )),
+        Some((_, Err(refusal))) => Err(CleanerError::ConfigsRefused { topic, refusal }),
+        None => Err(CleanerError::ConfigsLeftOut { topic }),
     }
 }
 
@@ -236,7 +261,7 @@ pub async fn first_filler(
     broker: BrokerId,
     range: Range<i64>,
     timeout: Duration,
-) -> Result<Scan, String> {
+) -> Result<Scan, CleanerError> {
     let replica = Replica {
         cluster: destination,
         partition,
@@ -244,20 +269,24 @@ pub async fn first_filler(
         broker,
         timeout,
     };
+
     let mut position = range.start;
     let mut bytes = 0_usize;
     while position < range.end {
         if bytes >= SCAN_BYTES {
             return Ok(Scan::ReadUpTo(position));
         }
+
         let (batches, next) = match replica.read(position).await {
             Ok(read) => read,
             // The next scan meets the error again, and need not repeat the reads in front of it.
             Err(_) if position > range.start => return Ok(Scan::ReadUpTo(position)),
-            Err(error) => return Err(error),
+            Err(error) => return Err(CleanerError::Replica(error)),
         };
+
         for batch in &batches {
-            if let Some(offset) = filler_in(batch, &range).map_err(message)? {
+            let filler = filler_in(batch, &range).map_err(CleanerError::Records)?;
+            if let Some(offset) = filler {
                 return Ok(Scan::FillerAt(offset));
             }
             bytes = bytes.saturating_add(batch.header.size_bytes);
@@ -272,6 +301,7 @@ fn filler_in(batch: &RawBatch, range: &Range<i64>) -> Result<Option<i64>, Record
     if batch.header.has(BatchHeader::CONTROL) || batch.header.base_offset >= range.end {
         return Ok(None);
     }
+
     for record in Records::new(batch, BATCH_BYTES)? {
         let record = record?;
         if range.contains(&record.offset) && is_filler(&record) {

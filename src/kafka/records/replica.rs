@@ -5,16 +5,43 @@ use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use truemirror_wire::batch::RawBatch;
+use truemirror_wire::batch::{BatchError, RawBatch};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::offsets::logs;
 use crate::records::fetch_session::{FetchLimits, Wanted};
-use crate::records::fetcher::Fetcher;
+use crate::records::fetcher::{FetchError, FetchOutcome, Fetcher};
 
 /// The size of one response. A larger batch comes as a whole.
 const FETCH_BYTES: i32 = 1 << 20;
+
+/// Why a replica cannot be read. The text includes all causes.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicaError {
+    #[error("{}", chain(.0))]
+    Fetch(FetchError),
+    #[error("broker {broker} gives no batch of {partition} from offset {offset} on: {cause}")]
+    NoBatch {
+        broker: BrokerId,
+        partition: TopicPartition,
+        offset: i64,
+        cause: NoBatchCause,
+    },
+}
+
+/// Why a response to Fetch has no batch.
+#[derive(Debug, thiserror::Error)]
+pub enum NoBatchCause {
+    #[error("its response lacks the partition")]
+    LeftOut,
+    #[error("{0}")]
+    Refused(ErrorCode),
+    #[error("{}", chain(.0))]
+    Invalid(BatchError),
+    #[error("its high watermark is {high_watermark}")]
+    Empty { high_watermark: i64 },
+}
 
 /// The log of a partition at one broker.
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +58,41 @@ impl Replica<'_> {
     /// Offsets below the log start have no batches. A response without a batch proves nothing, so
     /// it is an error.
     #[truemirror_host::boxed]
-    pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), String> {
-        let broker = self.broker;
-        let partition = self.partition;
+    pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), ReplicaError> {
+        let no_batch = |cause| ReplicaError::NoBatch {
+            broker: self.broker,
+            partition: self.partition.clone(),
+            offset,
+            cause,
+        };
+        let outcome = self.fetch(offset).await.map_err(ReplicaError::Fetch)?;
+        let Some(fetched) = outcome.partitions.into_iter().next() else {
+            return Err(no_batch(NoBatchCause::LeftOut));
+        };
+
+        if fetched.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
+            && let Some(start) = self.log_start().await
+            && start > offset
+        {
+            return Ok((Vec::new(), start));
+        }
+        if !fetched.error_code.is_none() {
+            return Err(no_batch(NoBatchCause::Refused(fetched.error_code)));
+        }
+
+        let end = fetched.batches.last().map(|last| last.header.end_offset());
+        match (end.filter(|end| *end > offset), fetched.fault) {
+            (Some(end), _) => Ok((fetched.batches, end)),
+            (None, Some(fault)) => Err(no_batch(NoBatchCause::Invalid(fault))),
+            (None, None) => Err(no_batch(NoBatchCause::Empty {
+                high_watermark: fetched.high_watermark,
+            })),
+        }
+    }
+
+    async fn fetch(&self, offset: i64) -> Result<FetchOutcome, FetchError> {
         let wanted = vec![Wanted {
-            partition: partition.clone(),
+            partition: self.partition.clone(),
             topic_id: self.topic_id,
             fetch_offset: offset,
             current_leader_epoch: LeaderEpoch::NONE,
@@ -48,38 +105,23 @@ impl Replica<'_> {
             max_bytes: FETCH_BYTES,
             read_committed: false,
         };
-        let fetcher = Fetcher::without_session();
-        let cluster = self.cluster.clone();
-        let fetch = fetcher.fetch(cluster, broker, Lane::Compare, wanted, limits, self.timeout);
+
+        let fetch = Fetcher::without_session().fetch(
+            self.cluster.clone(),
+            self.broker,
+            Lane::Compare,
+            wanted,
+            limits,
+            self.timeout,
+        );
         let (_, outcome) = Box::pin(fetch).await;
-        let outcome = outcome.map_err(|error| chain(&error).to_string())?;
-        let failed = |cause: String| {
-            format!(
-                "broker {broker} gives no batch of {partition} from offset {offset} on: {cause}"
-            )
-        };
-        let Some(fetched) = outcome.partitions.into_iter().next() else {
-            return Err(failed("its response lacks the partition".to_owned()));
-        };
-        if fetched.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            let found = logs(self.cluster, [partition.clone()], self.timeout);
-            let (found, _) = Box::pin(found).await;
-            let start = found.get(partition).map(|log| *log.start());
-            if let Some(start) = start.filter(|start| *start > offset) {
-                return Ok((Vec::new(), start));
-            }
-        }
-        if !fetched.error_code.is_none() {
-            return Err(failed(fetched.error_code.to_string()));
-        }
-        let end = fetched.batches.last().map(|last| last.header.end_offset());
-        match (end.filter(|end| *end > offset), fetched.fault) {
-            (Some(end), _) => Ok((fetched.batches, end)),
-            (None, Some(fault)) => Err(failed(chain(&fault).to_string())),
-            (None, None) => Err(failed(format!(
-                "its high watermark is {}",
-                fetched.high_watermark
-            ))),
-        }
+        outcome
+    }
+
+    /// The start of the log at the leader, if the leader tells it.
+    async fn log_start(&self) -> Option<i64> {
+        let request = logs(self.cluster, [self.partition.clone()], self.timeout);
+        let (logs, _) = Box::pin(request).await;
+        logs.get(self.partition).map(|log| *log.start())
     }
 }

@@ -11,7 +11,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::offsets::times::look_up;
+use truemirror_kafka::offsets::times::{LookUpError, look_up};
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon, obstacle};
 use truemirror_wire::fillers::FILLER_TIME;
 
@@ -68,9 +68,12 @@ pub(super) fn check(
     let now_ms = (cx.parts.wall_clock_ms)();
 
     async move {
-        let of_topic =
-            &Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout)).await;
-        let lag_ms = &Box::pin(compaction_lag(&destination, &topic, timeout)).await;
+        let of_topic = &Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout))
+            .await
+            .map_err(|error| error.to_string());
+        let lag_ms = &Box::pin(compaction_lag(&destination, &topic, timeout))
+            .await
+            .map_err(|error| error.to_string());
 
         let clusters = BySide {
             source: &source,
@@ -81,14 +84,8 @@ pub(super) fn check(
                 (Ok(Some(obstacle)), _) => Ok(Checked::Obstacle(obstacle)),
                 (Err(error), _) | (_, Err(error)) => Err(error),
                 (Ok(None), Ok(lag_ms)) => {
-                    Box::pin(check_times(
-                        clusters,
-                        &candidate.name,
-                        now_ms,
-                        lag_ms,
-                        timeout,
-                    ))
-                    .await
+                    let check = check_times(clusters, &candidate.name, now_ms, lag_ms, timeout);
+                    Box::pin(check).await.map_err(|error| error.to_string())
                 }
             };
             (candidate.tag, result)
@@ -103,7 +100,7 @@ async fn check_times(
     now_ms: i64,
     lag_ms: i64,
     timeout: Duration,
-) -> Result<Checked, String> {
+) -> Result<Checked, LookUpError> {
     let horizon = horizon(clusters.source, name, now_ms, lag_ms, timeout).await?;
     if horizon < FILLER_TIME {
         return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));

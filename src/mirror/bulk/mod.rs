@@ -190,6 +190,7 @@ impl Bulks {
             let tags = observation.tags;
             effects.send(async move {
                 let lag_ms = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
+                let lag_ms = lag_ms.map_err(|error| error.to_string());
                 Response::Bulk(BulkResponse::Observed {
                     stage,
                     tags,
@@ -393,6 +394,7 @@ fn scan(
             &cluster, &name, topic_id, broker, range, timeout,
         ))
         .await
+        .map_err(|error| error.to_string())
     });
 
     effects.send(async move {

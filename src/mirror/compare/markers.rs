@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, Shared};
 use tokio::time::Instant;
 use truemirror_domain::failback::transactions::PendingMarker;
 use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::offsets::transactions::{awaited, pending_markers};
+use truemirror_kafka::offsets::transactions::{TransactionsError, awaited, pending_markers};
 use truemirror_verify::alignment::Request;
 use truemirror_verify::bounds::{Bounds, TIMEOUT};
 
@@ -22,7 +22,7 @@ use truemirror_verify::bounds::{Bounds, TIMEOUT};
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
 /// The markers that the destination's coordinators will write, or why they are unknown.
-pub(super) type Markers = Result<Arc<[PendingMarker]>, String>;
+pub(super) type Markers = Result<Arc<[PendingMarker]>, TransactionsError>;
 
 type Lookup = Shared<BoxFuture<'static, Markers>>;
 

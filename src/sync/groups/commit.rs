@@ -29,10 +29,10 @@ pub(super) async fn commit(
         })
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
-        let coordinator = (&context.destination, broker);
         let is_share = shares.contains(&group);
         let responses = commit_at(
-            coordinator,
+            &context.destination,
+            broker,
             &group,
             is_share,
             &offsets,

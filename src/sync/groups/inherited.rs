@@ -220,10 +220,16 @@ async fn move_back(
             return (rewind, Offsets::new(), Ok(Vec::new()));
         };
         let commits = rewinding_commits(group, &rewind.topic, &rewind.record.limits);
-        let coordinator = (&context.destination, group.coordinator);
         let limit = context.request_timeout;
-        let responses =
-            commit_at(coordinator, &rewind.group, group.is_share, &commits, limit).await;
+        let responses = commit_at(
+            &context.destination,
+            group.coordinator,
+            &rewind.group,
+            group.is_share,
+            &commits,
+            limit,
+        )
+        .await;
         (rewind, commits, responses)
     });
     let outcomes: Vec<_> = sent.buffered(COMMITS_AT_ONCE).collect().await;

@@ -13,7 +13,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::offsets::transactions::{
-    Listing, awaited, listing, pending_markers, undecided_records,
+    Listing, TransactionsError, awaited, listing, pending_markers, undecided_records,
 };
 use truemirror_kafka::records::log::Log;
 use truemirror_removal::{Obstacle, Subject, Unknown};
@@ -60,7 +60,7 @@ pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<()
     }
 }
 
-fn unknown(subject: &Subject<'_>, cause: &str) -> StepError {
+fn unknown(subject: &Subject<'_>, cause: &TransactionsError) -> StepError {
     StepError::Waiting(format!(
         "cannot see the open transactions of topic {} at the destination: {cause}",
         subject.name
@@ -88,7 +88,7 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
 async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
     let cluster = subject.destination;
     let timeout = subject.settings.request_timeout;
-    let unknown = |cause: String| unknown(subject, &cause);
+    let unknown = |cause| unknown(subject, &cause);
     let listing = ensure_visible(subject).await?;
 
     let indexes = subject.at_destination.partitions.keys();
