@@ -2,8 +2,8 @@
 
 use truemirror_domain::side::Side;
 use truemirror_rescue::Rescue;
-use truemirror_verify::Surplus;
 
+use super::needs::Extent;
 use super::subject::{Subject, Unknown};
 
 /// Bytes of a topic that are read to count its records. Behind them, every offset counts as a
@@ -21,58 +21,109 @@ pub struct Amount {
     pub only_at_destination: u64,
 }
 
+/// The records of some logs, as far as they are counted.
+#[derive(Debug, Default)]
+struct Tally {
+    records: u64,
+    bytes_read: usize,
+    has_unread_offsets: bool,
+}
+
+impl Tally {
+    fn may_read_more(&self) -> bool {
+        self.bytes_read < COUNTED_BYTES
+    }
+
+    fn add_batch(&mut self, records: usize, bytes: usize) {
+        self.records = self
+            .records
+            .saturating_add(records.try_into().unwrap_or(u64::MAX));
+        self.bytes_read = self.bytes_read.saturating_add(bytes);
+    }
+
+    /// Each of these offsets can have a record.
+    fn add_unread(&mut self, offsets: std::ops::Range<i64>) {
+        let unread = u64::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(0);
+        self.records = self.records.saturating_add(unread);
+        self.has_unread_offsets |= unread > 0;
+    }
+}
+
 impl Subject<'_> {
-    /// Counts the records of these `cuts`, or of the whole topic if there are none. `own` has the
-    /// offsets at which a rescue begins.
+    /// `rescue_starts` has the partitions that a rescue would read, each with its first offset.
     pub(super) async fn amount(
         &self,
-        cuts: &[(i32, Surplus)],
-        own: &[(i32, i64)],
+        extent: Extent<'_>,
+        rescue_starts: &[(i32, i64)],
     ) -> Result<Amount, Unknown> {
-        let (records, is_exact) = match cuts {
-            [] => self.all_records().await?,
-            cuts => (
-                cuts.iter()
-                    .map(|(_, cut)| cut.records)
-                    .fold(0, u64::saturating_add),
-                true,
-            ),
+        let tally = match extent {
+            Extent::Topic => self.count_whole_topic().await?,
+            Extent::Ends(cuts) => {
+                let records = cuts.iter().map(|(_, cut)| cut.records);
+                Tally {
+                    records: records.fold(0, u64::saturating_add),
+                    ..Tally::default()
+                }
+            }
         };
+
+        // This rescue writes nothing, so it needs no clock.
         let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
         let mut only_at_destination = 0_u64;
-        for (index, from) in own {
-            let found = Box::pin(rescue.save_partition(*index, *from)).await;
-            only_at_destination = only_at_destination.saturating_add(found.map_err(Unknown::of)?);
+        for (index, from) in rescue_starts {
+            let records = Box::pin(rescue.save_partition(*index, *from)).await;
+            only_at_destination = only_at_destination.saturating_add(records.map_err(Unknown::of)?);
         }
+
         Ok(Amount {
-            records,
-            is_exact,
+            records: tally.records,
+            is_exact: !tally.has_unread_offsets,
             only_at_destination,
         })
     }
 
-    async fn all_records(&self) -> Result<(u64, bool), Unknown> {
-        let mut records = 0_u64;
-        let mut bytes = 0_usize;
-        let mut is_exact = true;
+    async fn count_whole_topic(&self) -> Result<Tally, Unknown> {
+        let mut tally = Tally::default();
         for (index, ends) in self.ends(Side::Destination).await? {
-            let mut next = ends.log_start;
-            let end = ends.high_watermark;
-            let mut reader = self.reader(Side::Destination, index, next..end);
-            while bytes < COUNTED_BYTES && next < end {
-                let Some(batch) = reader.next().await.map_err(Unknown::of)? else {
-                    next = end;
-                    break;
-                };
-                records =
-                    records.saturating_add(batch.records.len().try_into().unwrap_or(u64::MAX));
-                bytes = bytes.saturating_add(batch.size_bytes);
-                next = batch.end_offset;
+            let mut unread = ends.log_start..ends.high_watermark;
+            let mut reader = self.reader(Side::Destination, index, unread.clone());
+
+            while tally.may_read_more() && !unread.is_empty() {
+                match reader.next().await.map_err(Unknown::of)? {
+                    Some(batch) => {
+                        tally.add_batch(batch.records.len(), batch.size_bytes);
+                        unread.start = batch.end_offset;
+                    }
+                    None => unread.start = unread.end,
+                }
             }
-            let unread = u64::try_from(end.saturating_sub(next)).unwrap_or(0);
-            records = records.saturating_add(unread);
-            is_exact &= unread == 0;
+            tally.add_unread(unread);
         }
-        Ok((records, is_exact))
+        Ok(tally)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_is_exact_until_an_offset_stays_unread() {
+        let cases = [
+            ("all is read", 9, 9, 3, false),
+            ("the last batch ends behind the log", 12, 9, 3, false),
+            ("four offsets are left", 5, 9, 7, true),
+        ];
+        for (case, position, end, records, has_unread_offsets) in cases {
+            let mut tally = Tally::default();
+            assert!(tally.may_read_more());
+
+            tally.add_batch(3, COUNTED_BYTES);
+            tally.add_unread(position..end);
+
+            assert!(!tally.may_read_more());
+            assert_eq!(tally.records, records, "{case}");
+            assert_eq!(tally.has_unread_offsets, has_unread_offsets, "{case}");
+        }
     }
 }

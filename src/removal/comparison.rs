@@ -14,7 +14,8 @@ use super::subject::{Subject, Unknown};
 /// Partitions that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
-/// The result of comparing a topic with its source. The last variant that a partition has decides.
+/// The result of comparing a topic with its source. The variants are ordered: the topic has the
+/// highest verdict of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Same,
@@ -29,8 +30,9 @@ pub enum Verdict {
 impl Subject<'_> {
     /// Compares these partitions in order, up to the first one that differs.
     pub async fn compare(&self, partitions: Vec<i32>) -> Verdict {
-        let verdicts = stream::iter(partitions).map(|index| self.verdict(index));
+        let verdicts = stream::iter(partitions).map(|index| self.compare_partition(index));
         let mut verdicts = verdicts.buffered(COMPARED_AT_ONCE);
+
         let mut worst = Verdict::Same;
         while let Some(verdict) = verdicts.next().await {
             worst = worst.max(verdict);
@@ -41,27 +43,29 @@ impl Subject<'_> {
         worst
     }
 
-    async fn verdict(&self, index: i32) -> Verdict {
+    async fn compare_partition(&self, index: i32) -> Verdict {
         let settings = self.settings;
         let key = MirrorPartition::new(&settings.mirror, self.name, index);
         let state = self.state(index).cloned().unwrap_or_default();
         let policy = settings.on_divergence;
         let timeout = settings.request_timeout;
-        let of = |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
-        match self
-            .both()
+        let alignment = self
+            .both_topics()
             .foresee(&key, &state, self.shared, self.compaction, policy, timeout)
-            .await
-        {
-            Alignment::Equal(agreed) => match agreed.source_ends_at {
-                Some(end) => Verdict::BehindStop(of(&behind_stop(end))),
+            .await;
+
+        let in_partition =
+            |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
+        match alignment {
+            Alignment::Equal(equal) => match equal.source_ends_at {
+                Some(end) => Verdict::BehindStop(in_partition(&behind_stop(end))),
                 None => Verdict::Same,
             },
-            Alignment::Unavailable(message) => Verdict::Unknown(of(&message)),
-            Alignment::InUse { reason, .. } => Verdict::Differs(of(&reason)),
+            Alignment::Unavailable(message) => Verdict::Unknown(in_partition(&message)),
+            Alignment::InUse { reason, .. } => Verdict::Differs(in_partition(&reason)),
             Alignment::Stop(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);
-                let message = of(&recorded.reason.message());
+                let message = in_partition(&recorded.reason.message());
                 match recorded.diverged_at {
                     Some(_) => Verdict::Differs(message),
                     None => Verdict::Fails(message),
@@ -72,26 +76,27 @@ impl Subject<'_> {
 
     /// The ends that only the destination has. Leaves out partitions without such an end.
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
-        let mut found = Vec::new();
+        let mut surpluses = Vec::new();
         for index in partitions {
-            let sides = self.sides(index);
-            let surplus = sides.surplus(self.shared(index));
-            let surplus = Box::pin(surplus).await.map_err(Unknown::of)?;
-            found.extend(surplus.map(|surplus| (index, surplus)));
+            let logs = self.both_logs(index);
+            let surplus = Box::pin(logs.surplus(self.earlier_copy(index))).await;
+            if let Some(surplus) = surplus.map_err(Unknown::of)? {
+                surpluses.push((index, surplus));
+            }
         }
-        Ok(found)
+        Ok(surpluses)
     }
 
     /// By partition: the first offset at which the destination can have a record that the source
     /// never had.
     pub async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
-        let mut found = Vec::new();
+        let mut offsets = Vec::new();
         for index in self.common_partitions() {
-            let sides = self.sides(index);
-            let from = sides.own_from(self.shared(index));
-            found.push((index, Box::pin(from).await.map_err(Unknown::of)?));
+            let logs = self.both_logs(index);
+            let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
+            offsets.push((index, offset.map_err(Unknown::of)?));
         }
-        Ok(found)
+        Ok(offsets)
     }
 
     /// The cuts that remove these ends.

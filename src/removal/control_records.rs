@@ -8,27 +8,26 @@ use truemirror_domain::topics::desired::Values;
 use truemirror_domain::types::{ProducerEpoch, ProducerId};
 use truemirror_kafka::admin::describe_cluster;
 use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, missing};
-use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::RequestError;
-use truemirror_verify::Ends;
 use truemirror_wire::api::txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use truemirror_wire::error_code::ErrorCode;
 
+use super::needs::LogToCopy;
 use super::subject::{Subject, Unknown};
 
 /// True if the destination takes WriteTxnMarkers from truemirror.
 pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
     let timeout = subject.settings.request_timeout;
-    let connection = subject.destination.any(Lane::Control).await;
-    let connection = connection.map_err(Unknown::of)?;
-    let cluster = describe_cluster(&connection, timeout).await;
-    if cluster.is_ok_and(|cluster| {
-        missing(cluster.cluster_authorized_operations, &[CLUSTER_ACTION]).is_empty()
-    }) {
+    let connection = subject.connection(Side::Destination).await?;
+
+    if let Ok(cluster) = describe_cluster(&connection, timeout).await
+        && missing(cluster.cluster_authorized_operations, &[CLUSTER_ACTION]).is_empty()
+    {
         return Ok(true);
     }
+
     // Brokers list rights only to users with Describe, and differ in the right that they require.
     // They check it before they look for the partition, so a marker for a partition that cannot
     // exist gets the response.
@@ -49,35 +48,44 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
         Err(RequestError::UnsupportedVersion(_)) => return Ok(false),
         Err(error) => return Err(Unknown::of(error)),
     };
+
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let mut results = topics.flat_map(|topic| &topic.partitions);
     Ok(results.all(|result| result.error_code != ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
 }
 
-/// True if the source has an offset without a record, or will have one by compaction. `to_copy` has
-/// partitions, their first offset to copy, and their ends at the source. Reads these records up to
-/// the first such offset.
+/// True if the source has an offset without a record, or will have one by compaction. Reads the
+/// records to copy up to the first such offset.
 pub(super) async fn needs_control_records(
     subject: &Subject<'_>,
     source_configs: &Values,
-    to_copy: &[(i32, i64, Ends)],
+    to_copy: &[LogToCopy],
 ) -> Result<bool, Unknown> {
     let policy = source_configs.get("cleanup.policy");
     if policy.is_some_and(|policy| policy.contains("compact")) {
         return Ok(true);
     }
-    for (partition, from, ends) in to_copy {
-        if *from < ends.log_start {
+
+    for log in to_copy {
+        if log.begins_with_gap() || has_hole(subject, log).await? {
             return Ok(true);
         }
-        let mut next = *from;
-        let mut reader = subject.reader(Side::Source, *partition, next..ends.high_watermark);
-        while let Some(batch) = reader.next().await.map_err(Unknown::of)? {
-            let records = i64::try_from(batch.records.len()).unwrap_or(i64::MAX);
-            next = next.saturating_add(records);
-            if batch.transactional || next < batch.end_offset.min(ends.high_watermark) {
-                return Ok(true);
-            }
+    }
+    Ok(false)
+}
+
+/// A transaction counts as a hole, because its marker takes an offset.
+async fn has_hole(subject: &Subject<'_>, log: &LogToCopy) -> Result<bool, Unknown> {
+    let end = log.source.high_watermark;
+    let mut reader = subject.reader(Side::Source, log.partition, log.from..end);
+
+    // Without a hole, the records that were read end at this offset.
+    let mut dense_end = log.from;
+    while let Some(batch) = reader.next().await.map_err(Unknown::of)? {
+        let records = i64::try_from(batch.records.len()).unwrap_or(i64::MAX);
+        dense_end = dense_end.saturating_add(records);
+        if batch.transactional || dense_end < batch.end_offset.min(end) {
+            return Ok(true);
         }
     }
     Ok(false)

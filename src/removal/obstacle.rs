@@ -1,6 +1,8 @@
 //! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a
 //! request.
 
+use std::fmt;
+
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::{AdminError, passes};
@@ -37,6 +39,29 @@ pub enum Resource {
     TransactionalIds,
 }
 
+impl Resource {
+    /// The resource as arguments of `kafka-acls.sh`.
+    fn arguments(&self) -> Vec<&str> {
+        match self {
+            Self::Cluster => vec!["--cluster"],
+            Self::Topic(topic) => vec!["--topic", topic],
+            Self::TopicPrefix(prefix) => [["--topic", prefix], PREFIXED].concat(),
+            Self::TransactionalIds => vec!["--transactional-id", "*"],
+        }
+    }
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("the cluster"),
+            Self::Topic(topic) => write!(f, "topic {topic}"),
+            Self::TopicPrefix(prefix) => write!(f, "the topics {prefix}*"),
+            Self::TransactionalIds => f.write_str("all transactional ids"),
+        }
+    }
+}
+
 impl Obstacle {
     /// Without this right the coordinators show no transaction, which would look like none being
     /// open.
@@ -46,6 +71,16 @@ impl Obstacle {
             operations: vec!["Describe"],
             resource: Resource::TransactionalIds,
             purpose: "see that no open transaction will write its marker into the new copy",
+        }
+    }
+
+    pub(super) fn no_control_records() -> Self {
+        Self::Right {
+            side: Side::Destination,
+            operations: vec!["ClusterAction"],
+            resource: Resource::Cluster,
+            purpose: "write the control records that the copy needs (from Kafka 3.8 on, Alter is \
+                      enough)",
         }
     }
 
@@ -59,26 +94,14 @@ impl Obstacle {
                 resource,
                 purpose,
             } => {
-                let (name, arguments) = match resource {
-                    Resource::Cluster => ("the cluster".to_owned(), vec!["--cluster"]),
-                    Resource::Topic(topic) => (format!("topic {topic}"), vec!["--topic", topic]),
-                    Resource::TransactionalIds => (
-                        "all transactional ids".to_owned(),
-                        vec!["--transactional-id", "*"],
-                    ),
-                    Resource::TopicPrefix(prefix) => (
-                        format!("the topics {prefix}*"),
-                        [["--topic", prefix], PREFIXED].concat(),
-                    ),
-                };
                 let cluster = match side {
                     Side::Source => source,
                     Side::Destination => destination,
                 };
                 format!(
-                    "truemirror lacks {} on {name} at the {side} to {purpose}; {}",
+                    "truemirror lacks {} on {resource} at the {side} to {purpose}; {}",
                     operations.join(", "),
-                    cluster.tools().remedy(operations, &arguments)
+                    cluster.tools().remedy(operations, &resource.arguments())
                 )
             }
         }
@@ -99,6 +122,7 @@ impl Obstacle {
             }
             Some(_) => "look at the configs of the topic and at the destination broker's log",
         };
+
         Ok(Self::Refused(format!(
             "the destination would refuse to {step}: {}; {remedy}",
             chain(&error)
@@ -112,4 +136,63 @@ pub(super) fn is_denied(error: &AdminError) -> bool {
         error.code(),
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_kafka::admin::Refusal;
+
+    use super::*;
+
+    fn refused(code: ErrorCode) -> AdminError {
+        AdminError::Refused {
+            api: "CreateTopics",
+            subject: "orders".into(),
+            refusal: Refusal {
+                code,
+                message: None,
+            },
+        }
+    }
+
+    #[test]
+    fn a_lasting_refusal_is_an_obstacle_with_its_remedy_and_a_passing_one_is_unknown() {
+        let left_out = AdminError::LeftOut {
+            api: "CreateTopics",
+            subject: "orders".into(),
+        };
+        let cases = [
+            (
+                refused(ErrorCode::INVALID_REPLICATION_FACTOR),
+                Some("start more brokers"),
+            ),
+            (
+                refused(ErrorCode::POLICY_VIOLATION),
+                Some("create.topic.policy.class.name"),
+            ),
+            (
+                refused(ErrorCode::INVALID_CONFIG),
+                Some("look at the configs"),
+            ),
+            (refused(ErrorCode::THROTTLING_QUOTA_EXCEEDED), None),
+            (refused(ErrorCode::NOT_CONTROLLER), None),
+            (left_out, None),
+        ];
+        for (error, expected) in cases {
+            match (Obstacle::of_refusal(error, "create it"), expected) {
+                (Ok(Obstacle::Refused(message)), Some(remedy)) => {
+                    assert!(message.contains(remedy), "{message}")
+                }
+                (Err(_), None) => {}
+                (outcome, _) => panic!("{outcome:?} instead of {expected:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_failed_authorization_is_a_missing_right() {
+        assert!(is_denied(&refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
+        assert!(is_denied(&refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
+        assert!(!is_denied(&refused(ErrorCode::POLICY_VIOLATION)));
+    }
 }

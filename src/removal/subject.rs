@@ -16,7 +16,8 @@ use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::topics::desired::Wanted;
 use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Cluster, TopicMetadata};
+use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata};
+use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_rescue::RescueParts;
@@ -89,26 +90,43 @@ impl<'a> Subject<'a> {
         TopicPartition::new(self.name, partition)
     }
 
-    pub(super) fn side(&self, side: Side) -> (&'a Cluster, &'a TopicMetadata) {
+    fn cluster(&self, side: Side) -> &'a Cluster {
         match side {
-            Side::Source => (self.source, self.at_source),
-            Side::Destination => (self.destination, self.at_destination),
+            Side::Source => self.source,
+            Side::Destination => self.destination,
         }
     }
 
-    pub(super) fn count(&self, side: Side) -> i32 {
-        let (_, topic) = self.side(side);
-        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+    fn topic_at(&self, side: Side) -> &'a TopicMetadata {
+        match side {
+            Side::Source => self.at_source,
+            Side::Destination => self.at_destination,
+        }
+    }
+
+    pub(super) async fn connection(&self, side: Side) -> Result<Connection, Unknown> {
+        let connection = self.cluster(side).any(Lane::Control).await;
+        connection.map_err(Unknown::of)
+    }
+
+    /// The connection to the controller of the destination.
+    pub(super) async fn controller(&self) -> Result<Connection, Unknown> {
+        self.destination.controller().await.map_err(Unknown::of)
+    }
+
+    pub(super) fn partition_count(&self, side: Side) -> i32 {
+        i32::try_from(self.topic_at(side).partitions.len()).unwrap_or(i32::MAX)
     }
 
     /// The partitions that both topics have.
     pub fn common_partitions(&self) -> Range<i32> {
-        0..self.count(Side::Source).min(self.count(Side::Destination))
+        let at_source = self.partition_count(Side::Source);
+        0..at_source.min(self.partition_count(Side::Destination))
     }
 
     pub(super) fn state(&self, partition: i32) -> Option<&'a PartitionValue> {
-        let found = self.states.iter().find(|(index, _)| *index == partition);
-        found.map(|(_, value)| value)
+        let entry = self.states.iter().find(|(index, _)| *index == partition);
+        entry.map(|(_, value)| value)
     }
 
     /// A name that no topic has, and that the rights for rescue topics cover.
@@ -116,13 +134,14 @@ impl<'a> Subject<'a> {
         rescue_topic(self.name, 0)
     }
 
-    pub(super) fn shared(&self, partition: i32) -> Shared {
-        let place = usize::try_from(partition).ok();
-        let shared = place.and_then(|place| self.shared.get(place));
+    /// The records of a partition that both logs have from an earlier copy.
+    pub(super) fn earlier_copy(&self, partition: i32) -> Shared {
+        let position = usize::try_from(partition).ok();
+        let shared = position.and_then(|position| self.shared.get(position));
         shared.copied().unwrap_or_default()
     }
 
-    pub(super) fn both(&self) -> BothTopics<'a> {
+    pub(super) fn both_topics(&self) -> BothTopics<'a> {
         BothTopics {
             source: self.source,
             destination: self.destination,
@@ -131,11 +150,14 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Both logs of a partition.
-    pub(super) fn sides(&self, index: i32) -> Sides {
-        let compacted_below = self.compaction.compacted_below(index, self.shared(index));
-        let sides = self.both().sides(&self.partition(index), self.options());
-        sides.once_compacted_below(compacted_below)
+    pub(super) fn both_logs(&self, index: i32) -> Sides {
+        let compacted_below = self
+            .compaction
+            .compacted_below(index, self.earlier_copy(index));
+        let logs = self
+            .both_topics()
+            .sides(&self.partition(index), self.verify_options());
+        logs.once_compacted_below(compacted_below)
     }
 
     /// The arguments of a rescue into `rescue_topic`.
@@ -146,7 +168,7 @@ impl<'a> Subject<'a> {
             topic: Arc::clone(self.name),
             source_topic_id: self.at_source.topic_id,
             destination_topic_id: self.at_destination.topic_id,
-            partitions: self.count(Side::Destination),
+            partitions: self.partition_count(Side::Destination),
             rescue_topic,
             replication_factor: self.settings.replication_factor,
             request_timeout: self.settings.request_timeout,
@@ -154,7 +176,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub(super) fn options(&self) -> VerifyOptions {
+    fn verify_options(&self) -> VerifyOptions {
         VerifyOptions {
             request_timeout: self.settings.request_timeout,
             ..VerifyOptions::default()
@@ -163,26 +185,30 @@ impl<'a> Subject<'a> {
 
     /// Requests the ends of all partitions from the leaders of one side.
     pub async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
-        let (cluster, topic) = self.side(side);
-        let partitions = topic.partitions.keys().map(|index| self.partition(*index));
-        let partitions: Vec<_> = partitions.collect();
+        let indexes = self.topic_at(side).partitions.keys();
+        let partitions: Vec<_> = indexes.map(|index| self.partition(*index)).collect();
         let options = VerifyOptions {
             patience: TIMEOUT,
-            ..self.options()
+            ..self.verify_options()
         };
-        let mut found = read_ends(cluster, &partitions, &options).await;
-        let ends = partitions.iter().map(|tp| match found.remove(tp) {
-            Some(Ok(ends)) => Ok((tp.partition, ends)),
-            Some(Err(reason)) => Err(Unknown(format!("{tp} at the {side}: {reason}"))),
-            None => Err(Unknown(format!("the {side} does not say where {tp} ends"))),
-        });
+        let mut responses = read_ends(self.cluster(side), &partitions, &options).await;
+
+        let ends = partitions
+            .iter()
+            .map(|partition| match responses.remove(partition) {
+                Some(Ok(ends)) => Ok((partition.partition, ends)),
+                Some(Err(reason)) => Err(Unknown(format!("{partition} at the {side}: {reason}"))),
+                None => Err(Unknown(format!(
+                    "the {side} does not say where {partition} ends"
+                ))),
+            });
         ends.collect()
     }
 
     /// Reads the batches of one side, aborted transactions included.
     pub(super) fn reader(&self, side: Side, partition: i32, range: Range<i64>) -> VisibleReader {
-        let (cluster, topic) = self.side(side);
-        let log = Log::new(cluster, &self.partition(partition), topic.topic_id);
+        let topic_id = self.topic_at(side).topic_id;
+        let log = Log::new(self.cluster(side), &self.partition(partition), topic_id);
         let log = log.with_timeout(self.settings.request_timeout);
         log.read(range, false).sparing()
     }

@@ -5,6 +5,7 @@
 //! that another process continues after a crash. A record is saved once, because the appender knows
 //! the end of each rescue partition.
 
+mod batch;
 mod logs;
 mod shifted;
 mod topic;
@@ -17,20 +18,22 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 use truemirror_domain::append::AppendFailure;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
+use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_verify::zip::ZipReader;
 use truemirror_wire::encode::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
+use self::batch::Batcher;
 use self::logs::Ends;
 use self::shifted::Originals;
-pub use self::topic::create_rescue_topic;
+pub use self::topic::RescueTopic;
 use self::writer::Writer;
 
 /// Partitions that are saved at the same time. Each holds a batch of both logs and one to write.
@@ -38,16 +41,6 @@ const SAVED_AT_ONCE: usize = 4;
 
 /// How often the ends of the logs are looked at until nobody writes any more.
 const PASSES: u32 = 10;
-
-/// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
-const BATCH_BYTES: usize = 512 * 1024;
-
-/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and
-/// our three headers.
-const RECORD_OVERHEAD: usize = 160;
-
-/// The most bytes for the two lengths of a header.
-const HEADER_OVERHEAD: usize = 10;
 
 /// Why records could not be saved. Nothing may be deleted or cut then.
 #[derive(Debug, thiserror::Error)]
@@ -132,6 +125,14 @@ pub struct RescueParts {
     pub wall_clock_ms: fn() -> i64,
 }
 
+/// The result of one pass over a partition.
+struct SavedPartition {
+    index: i32,
+    /// The end of its log at the destination. All records below it are saved.
+    end: i64,
+    records: u64,
+}
+
 /// Saves the records of one topic.
 #[derive(Debug)]
 pub struct Rescue {
@@ -175,30 +176,35 @@ impl Rescue {
     /// # Errors
     /// See [`RescueError`]. The next call continues.
     pub async fn save_topic(&self, differs_at: &BTreeMap<i32, i64>) -> Result<u64, RescueError> {
-        let mut done: BTreeMap<i32, i64> = BTreeMap::new();
+        let mut saved_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let mut records = 0_u64;
+
         for _ in 0..PASSES {
-            let pass = stream::iter(0..self.parts.partitions).map(async |index| {
+            let saves = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = TopicPartition::new(&self.parts.topic, index);
-                let ends = self.parts.ends(&partition).await?;
-                let from = done.get(&index).or_else(|| differs_at.get(&index));
+                let ends = self.parts.read_ends(&partition).await?;
+                let from = saved_ends.get(&index).or_else(|| differs_at.get(&index));
                 let from = from.copied().unwrap_or(ends.destination_start);
-                let saved = self.save(&partition, &ends, from).await?;
-                Ok::<_, RescueError>((index, ends.destination_end, saved))
+                let records = self.save(&partition, &ends, from).await?;
+                Ok::<_, RescueError>(SavedPartition {
+                    index,
+                    end: ends.destination_end,
+                    records,
+                })
             });
-            let pass = pass.buffer_unordered(SAVED_AT_ONCE);
-            let pass: Vec<_> = pass.try_collect().await?;
-            let is_still = pass
-                .iter()
-                .all(|(index, end, _)| done.get(index) == Some(end));
-            for (index, end, saved) in pass {
-                done.insert(index, end);
-                records = records.saturating_add(saved);
+            let pass: Vec<_> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await?;
+
+            let mut has_new_ends = false;
+            for saved in pass {
+                let previous_end = saved_ends.insert(saved.index, saved.end);
+                has_new_ends |= previous_end != Some(saved.end);
+                records = records.saturating_add(saved.records);
             }
-            if is_still {
+            if !has_new_ends {
                 return Ok(records);
             }
         }
+
         Err(RescueError::Busy {
             topic: Arc::clone(&self.parts.topic),
         })
@@ -219,7 +225,7 @@ impl Rescue {
     /// See [`RescueError`]. The next call continues.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
         let partition = TopicPartition::new(&self.parts.topic, index);
-        let ends = self.parts.ends(&partition).await?;
+        let ends = self.parts.read_ends(&partition).await?;
         self.save(&partition, &ends, from).await
     }
 
@@ -229,55 +235,53 @@ impl Rescue {
         ends: &Ends,
         from: i64,
     ) -> Result<u64, RescueError> {
-        let from = from.max(ends.destination_start);
-        let [there, here] =
-            [Side::Source, Side::Destination].map(|at| self.parts.log(at, partition));
-        let mut batch = Vec::new();
-        let mut bytes = 0_usize;
-        let mut found = 0_u64;
+        let logs = BySide::from_fn(|side| self.parts.log(side, partition));
+        let mut originals = None;
+        let mut batcher = Batcher::default();
         let mut writer = None;
-        let mut originals = None::<Originals>;
+        let mut records = 0_u64;
+
         // Consumers have seen no record of an open transaction. Its records are saved, because
         // nobody can commit them later.
-        let stable = ends.destination_stable;
-        let end = ends.destination_end;
-        for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
-            let both = range.start.max(ends.source_start)..range.end.min(ends.source_end);
-            let copy = here.read(range, read_committed).sparing();
-            let mut logs = ZipReader::new(there.read(both, true).sparing(), [copy]);
-            while let Some(pair) = logs.next_pair().await.map_err(|unread| unread.error)? {
+        let from = from.max(ends.destination_start);
+        let decided = from..ends.destination_stable;
+        let undecided = from.max(ends.destination_stable)..ends.destination_end;
+
+        for (range, read_committed) in [(decided, true), (undecided, false)] {
+            let at_source = range.start.max(ends.source_start)..range.end.min(ends.source_end);
+            let copy = logs.destination.read(range, read_committed).sparing();
+            let mut pairs = ZipReader::new(logs.source.read(at_source, true).sparing(), [copy]);
+
+            while let Some(pair) = pairs.next_pair().await.map_err(|unread| unread.error)? {
                 let Some(record) = pair.to_rescue().cloned() else {
                     continue;
                 };
+
+                // Behind the first foreign record, copies have other offsets than their originals.
+                // Such a copy is skipped only if the source has the same record.
                 if !pair.is_copy() {
-                    originals.get_or_insert_with(|| {
-                        Originals::new(
-                            &there,
-                            record.offset.max(ends.source_start)..ends.source_end,
-                        )
-                    });
+                    originals
+                        .get_or_insert_with(|| originals_from(record.offset, &logs.source, ends));
                 } else if let Some(originals) = &mut originals
                     && originals.take(&record).await?
                 {
                     continue;
                 }
-                found = found.saturating_add(1);
-                let size = size_of(&record);
-                if !batch.is_empty() && bytes.saturating_add(size) > BATCH_BYTES {
-                    let full = std::mem::take(&mut batch);
-                    self.write(&mut writer, partition, ends, full).await?;
-                    bytes = 0;
+
+                records = records.saturating_add(1);
+                if let Some(batch) = batcher.push(record) {
+                    self.write(&mut writer, partition, ends, batch).await?;
                 }
-                bytes = bytes.saturating_add(size);
-                batch.push(record);
             }
         }
-        if !batch.is_empty() {
+
+        if let Some(batch) = batcher.finish() {
             self.write(&mut writer, partition, ends, batch).await?;
         }
-        Ok(found)
+        Ok(records)
     }
 
+    /// Opens the writer for the first batch, so that there is no rescue topic without a record.
     async fn write(
         &self,
         writer: &mut Option<Writer>,
@@ -288,57 +292,59 @@ impl Rescue {
         let Some(writing) = &self.writing else {
             return Ok(());
         };
+
         let writer = match writer {
             Some(writer) => writer,
-            None => {
-                let topic_id = *self
-                    .created
-                    .get_or_try_init(|| self.create(writing))
-                    .await?;
-                let new = Writer::new(writing, &self.parts, partition.partition, topic_id);
-                let writer = writer.insert(new);
-                if let Some(offset) = writer.last_offset().await? {
-                    let end = offset.saturating_add(1).min(ends.destination_end);
-                    let range = offset.max(ends.destination_start)..end;
-                    let log = self.parts.log(Side::Destination, partition);
-                    let batch = log.read(range, false).sparing().next().await?;
-                    writer.compare_last(batch.as_ref().and_then(|batch| batch.records.first()));
-                }
-                writer
-            }
+            None => writer.insert(self.open_writer(writing, partition, ends).await?),
         };
         writer.write(records).await
     }
 
+    /// A writer that goes on behind the records that an earlier attempt has saved.
+    async fn open_writer(
+        &self,
+        writing: &Cluster,
+        partition: &TopicPartition,
+        ends: &Ends,
+    ) -> Result<Writer, RescueError> {
+        let topic_id = self.created.get_or_try_init(|| self.create_topic(writing));
+        let mut writer = Writer::new(writing, &self.parts, partition.partition, *topic_id.await?);
+
+        if let Some(offset) = writer.last_saved_offset().await? {
+            let start = offset.max(ends.destination_start);
+            let end = offset.saturating_add(1).min(ends.destination_end);
+            let log = self.parts.log(Side::Destination, partition);
+            let batch = log.read(start..end, false).sparing().next().await?;
+            writer.confirm_last_saved(batch.as_ref().and_then(|batch| batch.records.first()));
+        }
+        Ok(writer)
+    }
+
     /// Creates the rescue topic, unless an earlier process has done so.
-    async fn create(&self, writing: &Cluster) -> Result<TopicId, RescueError> {
-        let name = &self.parts.rescue_topic;
-        let connection = writing.controller().await?;
+    async fn create_topic(&self, writing: &Cluster) -> Result<TopicId, RescueError> {
         let parts = &self.parts;
-        let timeout = self.parts.request_timeout;
-        let shape = (parts.partitions, parts.replication_factor);
-        let created =
-            create_rescue_topic(&connection, &parts.topic, name, shape, false, timeout).await;
-        match created {
+        let name = &parts.rescue_topic;
+        let topic = RescueTopic {
+            name,
+            rescued_topic: &parts.topic,
+            partitions: parts.partitions,
+            replication_factor: parts.replication_factor,
+        };
+
+        let controller = writing.controller().await?;
+        match topic.create(&controller, parts.request_timeout).await {
             Ok(topic_id) if !topic_id.is_zero() => return Ok(topic_id),
             Ok(_) => {}
             Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
             Err(error) => return Err(error.into()),
         }
-        let metadata = writing
-            .refresh(Topics::Named(vec![Arc::clone(name)]))
-            .await?;
-        Ok(metadata.topic_id(name))
+
+        // The response has no id, so the metadata must tell it.
+        let topics = Topics::Named(vec![Arc::clone(name)]);
+        Ok(writing.refresh(topics).await?.topic_id(name))
     }
 }
 
-fn size_of(record: &Record) -> usize {
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let headers = record.headers.iter();
-    let headers = headers.flat_map(|one| [HEADER_OVERHEAD, one.key.len(), length(&one.value)]);
-    let content = length(&record.key).saturating_add(length(&record.value));
-    headers.fold(
-        content.saturating_add(RECORD_OVERHEAD),
-        usize::saturating_add,
-    )
+fn originals_from(offset: i64, source: &Log, ends: &Ends) -> Originals {
+    Originals::new(source, offset.max(ends.source_start)..ends.source_end)
 }

@@ -31,21 +31,22 @@ impl RescueParts {
     }
 
     /// Requests the ends from both leaders.
-    pub(super) async fn ends(&self, partition: &TopicPartition) -> Result<Ends, RescueError> {
-        let source = &self.source;
-        let destination = &self.destination;
-        let limit = self.request_timeout;
-        let there = LogEnds::new(source, Lane::Compare, limit, [LogStart, LastStable]);
+    pub(super) async fn read_ends(&self, partition: &TopicPartition) -> Result<Ends, RescueError> {
+        let timeout = self.request_timeout;
+        let source = LogEnds::new(&self.source, Lane::Compare, timeout, [LogStart, LastStable]);
         let kinds = [LogStart, LastStable, HighWatermark];
-        let here = LogEnds::new(destination, Lane::Compare, limit, kinds);
-        let Ok((there, here)) = tokio::try_join!(there.of(partition), here.of(partition)) else {
-            source.request_refresh();
-            destination.request_refresh();
+        let destination = LogEnds::new(&self.destination, Lane::Compare, timeout, kinds);
+
+        let responses = tokio::try_join!(source.of(partition), destination.of(partition));
+        let Ok((at_source, at_destination)) = responses else {
+            self.source.request_refresh();
+            self.destination.request_refresh();
             let partition = partition.clone();
             return Err(RescueError::Ends { partition });
         };
-        let [source_start, source_end] = there;
-        let [destination_start, destination_stable, destination_end] = here;
+
+        let [source_start, source_end] = at_source;
+        let [destination_start, destination_stable, destination_end] = at_destination;
         Ok(Ends {
             source_start,
             source_end,

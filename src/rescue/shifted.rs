@@ -23,13 +23,14 @@ impl Originals {
         }
     }
 
-    /// True if `copy` is the next original at another offset.
+    /// Takes the next original and returns true, if `copy` is that record at another offset.
     pub(super) async fn take(&mut self, copy: &Record) -> Result<bool, ReadError> {
         while self.next.is_empty()
             && let Some(batch) = self.reader.next().await?
         {
             self.next = batch.records.into();
         }
+
         let is_original = |next: &mut Record| {
             (&next.key, &next.value, &next.headers, next.timestamp)
                 == (&copy.key, &copy.value, &copy.headers, copy.timestamp)

@@ -10,8 +10,8 @@ use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_confi
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
-/// Nothing is deleted by itself. The appender takes a log append time for the mark of a repeated
-/// batch.
+/// With these configs no broker deletes a saved record. The timestamps are create times, because
+/// the appender would take a log append time for the mark of a repeated batch.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("message.timestamp.type", "CreateTime"),
@@ -22,57 +22,96 @@ const CONFIGS: [(&str, &str); 4] = [
 /// Every record fits that a broker takes at all (`socket.request.max.bytes`).
 const LARGEST_BATCH: i64 = 100 << 20;
 
-/// Creates the rescue topic `name` for `topic`, or only validates it. If a policy limits
-/// `max.message.bytes`, tries lower values, down to that of `topic` and then the broker's default.
-pub async fn create_rescue_topic(
-    connection: &Connection,
-    topic: &Arc<str>,
-    name: &Arc<str>,
-    (partitions, replication_factor): (i32, i16),
-    validate_only: bool,
-    timeout: Duration,
-) -> Result<TopicId, AdminError> {
-    let create = async |limit: Option<i64>| {
-        let limit = limit.map(|limit| ("max.message.bytes".into(), limit.to_string().into()));
-        let configs = CONFIGS.map(|(key, value)| (key.into(), value.into()));
-        let new = NewTopic {
-            name: Arc::clone(name),
-            partitions,
-            replication_factor,
-            configs: configs.into_iter().chain(limit).collect(),
-        };
-        create_topic(connection, &new, validate_only, timeout).await
-    };
-    let refuses_a_config = |created: &Result<TopicId, AdminError>| {
-        let code = created.as_ref().err().and_then(AdminError::code);
-        code.is_some_and(ErrorCode::blames_a_config)
-    };
-    let mut created = create(Some(LARGEST_BATCH)).await;
-    if !refuses_a_config(&created) {
-        return created;
+/// A rescue topic that does not exist yet.
+#[derive(Clone, Copy, Debug)]
+pub struct RescueTopic<'a> {
+    pub name: &'a Arc<str>,
+    /// The topic whose records it gets.
+    pub rescued_topic: &'a Arc<str>,
+    pub partitions: i32,
+    pub replication_factor: i16,
+}
+
+impl RescueTopic<'_> {
+    pub(crate) async fn create(
+        &self,
+        controller: &Connection,
+        timeout: Duration,
+    ) -> Result<TopicId, AdminError> {
+        let validate_only = false;
+        self.request(controller, validate_only, timeout).await
     }
-    let mut described = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
-    let configs = described.pop().and_then(|(_, configs)| configs.ok());
-    let own = configs.and_then(|configs| max_message_bytes(&effective(&configs)));
-    for limit in lower_limits(own) {
-        created = create(limit).await;
+
+    /// Asks whether the destination would create the topic.
+    pub async fn validate(
+        &self,
+        controller: &Connection,
+        timeout: Duration,
+    ) -> Result<(), AdminError> {
+        let validate_only = true;
+        self.request(controller, validate_only, timeout).await?;
+        Ok(())
+    }
+
+    /// If a policy limits `max.message.bytes`, tries lower values, down to that of the rescued
+    /// topic and then the broker's default.
+    async fn request(
+        &self,
+        controller: &Connection,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Result<TopicId, AdminError> {
+        let create = async |limit: Option<i64>| {
+            create_topic(controller, &self.with_limit(limit), validate_only, timeout).await
+        };
+        let mut created = create(Some(LARGEST_BATCH)).await;
         if !refuses_a_config(&created) {
-            break;
+            return created;
+        }
+
+        let topics = std::slice::from_ref(self.rescued_topic);
+        let mut described = describe_configs(controller, topics, timeout).await?;
+        let configs = described.pop().and_then(|(_, configs)| configs.ok());
+        let old_limit = configs.and_then(|configs| max_message_bytes(&effective(&configs)));
+
+        for limit in lower_limits(old_limit) {
+            created = create(limit).await;
+            if !refuses_a_config(&created) {
+                break;
+            }
+        }
+        created
+    }
+
+    fn with_limit(&self, max_message_bytes: Option<i64>) -> NewTopic {
+        let limit =
+            max_message_bytes.map(|limit| ("max.message.bytes".into(), limit.to_string().into()));
+        let configs = CONFIGS.map(|(key, value)| (key.into(), value.into()));
+        NewTopic {
+            name: Arc::clone(self.name),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            configs: configs.into_iter().chain(limit).collect(),
         }
     }
-    created
+}
+
+fn refuses_a_config(created: &Result<TopicId, AdminError>) -> bool {
+    let code = created.as_ref().err().and_then(AdminError::code);
+    code.is_some_and(ErrorCode::blames_a_config)
 }
 
 /// Values of `max.message.bytes` to try, the largest first; `None` is the broker's default. A saved
-/// record is larger than it was in its topic, whose limit is `own`: it has three more headers, and
-/// is not compressed.
-fn lower_limits(own: Option<i64>) -> Vec<Option<i64>> {
+/// record is larger than it was in its topic, whose limit is `old_limit`: it has three more
+/// headers, and is not compressed.
+fn lower_limits(old_limit: Option<i64>) -> Vec<Option<i64>> {
+    // The powers of two from 1 MiB to 64 MiB.
     let mut limits: Vec<i64> = (0..=6).map(|power| 1 << (20 + power)).collect();
-    limits.retain(|limit| own.is_none_or(|own| *limit > own));
+    limits.retain(|limit| old_limit.is_none_or(|old_limit| *limit > old_limit));
     limits.reverse();
     limits
         .into_iter()
-        .chain(own)
+        .chain(old_limit)
         .map(Some)
         .chain([None])
         .collect()

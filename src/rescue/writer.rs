@@ -30,10 +30,12 @@ pub(super) struct Writer {
     topic_id: TopicId,
     appender: LogAppender,
     wall_clock_ms: fn() -> i64,
-    /// The end of the rescue partition, and the first old offset that it does not have yet.
-    saved: (i64, i64),
+    /// The end of the rescue partition.
+    end_offset: i64,
+    /// The first offset of the rescued log that the rescue partition does not have yet.
+    first_unsaved: i64,
     /// The record that was read last from the rescue partition.
-    last: Option<Record>,
+    last_saved: Option<Record>,
 }
 
 impl Writer {
@@ -58,32 +60,34 @@ impl Writer {
             partition,
             topic_id,
             wall_clock_ms: parts.wall_clock_ms,
-            saved: (0, 0),
-            last: None,
+            end_offset: 0,
+            first_unsaved: 0,
+            last_saved: None,
         }
     }
 
-    /// The old offset of the last record that was saved before.
-    pub(super) async fn last_offset(&mut self) -> Result<Option<i64>, RescueError> {
+    /// The offset that the last record of the rescue partition had in the rescued log.
+    pub(super) async fn last_saved_offset(&mut self) -> Result<Option<i64>, RescueError> {
         let settled = timeout(TIMEOUT, self.settle()).await;
         settled.map_err(|_| self.late())??;
-        Ok(self.last.as_ref().and_then(old_offset))
+        Ok(self.last_saved.as_ref().and_then(old_offset))
     }
 
-    /// Takes the record that the log has at [`Writer::last_offset`] now. Without the saved record
-    /// there, the log was cut since. Its offsets then have other records, and none of them counts
-    /// as saved.
-    pub(super) fn compare_last(&mut self, found: Option<&Record>) {
-        let is_there = self.last.as_ref().zip(found).is_some_and(|(last, found)| {
-            let found = marked(found, self.partition.partition, last.timestamp);
-            *last
-                == Record {
-                    offset: last.offset,
-                    ..found
-                }
-        });
-        if !is_there {
-            self.saved.1 = 0;
+    /// Takes the record that the rescued log has at [`Writer::last_saved_offset`] now. If it is not
+    /// the saved one, the log was cut since. Its offsets then have other records, and none of them
+    /// counts as saved.
+    pub(super) fn confirm_last_saved(&mut self, in_log: Option<&Record>) {
+        let is_same = self
+            .last_saved
+            .as_ref()
+            .zip(in_log)
+            .is_some_and(|(saved, in_log)| {
+                let mut expected = marked(in_log, self.partition.partition, saved.timestamp);
+                expected.offset = saved.offset;
+                *saved == expected
+            });
+        if !is_same {
+            self.first_unsaved = 0;
         }
     }
 
@@ -109,21 +113,24 @@ impl Writer {
     async fn try_to_write(&mut self, mut records: Vec<Record>) -> Result<(), RescueError> {
         loop {
             self.settle().await?;
-            let (_, next) = self.saved;
-            records.retain(|record| record.offset >= next);
-            let Some(last) = records.last().map(|record| record.offset) else {
+            records.retain(|record| record.offset >= self.first_unsaved);
+            let Some(last_offset) = records.last().map(|record| record.offset) else {
                 return Ok(());
             };
-            let number = self.partition.partition;
+
+            let index = self.partition.partition;
             let now_ms = (self.wall_clock_ms)();
-            let marked = records.iter().map(|record| marked(record, number, now_ms));
-            match self.appender.append_now(marked.collect()).await {
+            let marked = records.iter().map(|record| marked(record, index, now_ms));
+            let appended = self.appender.append_now(marked.collect()).await;
+
+            match appended {
                 Appended::Yes { base_offset } => {
                     let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
-                    self.saved = (base_offset.saturating_add(count), last.saturating_add(1));
+                    self.end_offset = base_offset.saturating_add(count);
+                    self.first_unsaved = last_offset.saturating_add(1);
                     return Ok(());
                 }
-                // The next round reads what the partition has.
+                // The next attempt first reads what the partition has, so no record is saved twice.
                 Appended::Doubt => {}
                 Appended::Failed(source) => return Err(self.refused(source)),
                 Appended::Impossible(source) => {
@@ -144,7 +151,7 @@ impl Writer {
                     self.read_last(log_end_offset).await?;
                     self.appender.compared(Comparison::Equal);
                 }
-                Standing::Ready { cursor } if cursor == self.saved.0 => return Ok(()),
+                Standing::Ready { cursor } if cursor == self.end_offset => return Ok(()),
                 Standing::Ready { cursor } => self.read_last(cursor).await?,
                 Standing::Failed(source) => return Err(self.refused(source)),
             }
@@ -153,15 +160,20 @@ impl Writer {
 
     /// Reads the last record below `end`: its header has the old offset.
     async fn read_last(&mut self, end: i64) -> Result<(), ReadError> {
-        if end == self.saved.0 {
+        if end == self.end_offset {
             return Ok(());
         }
+
         let log = Log::new(&self.cluster, &self.partition, self.topic_id);
         let mut reader = log.read(end.saturating_sub(1).max(0)..end, false);
-        self.last = reader.next().await?.and_then(|mut last| last.records.pop());
-        let last = self.last.as_ref().and_then(old_offset);
-        let next = last.map_or(0, |offset| offset.saturating_add(1));
-        self.saved = (end, next);
+        self.last_saved = reader
+            .next()
+            .await?
+            .and_then(|mut batch| batch.records.pop());
+
+        let last_offset = self.last_saved.as_ref().and_then(old_offset);
+        self.first_unsaved = last_offset.map_or(0, |offset| offset.saturating_add(1));
+        self.end_offset = end;
         Ok(())
     }
 }
@@ -172,6 +184,7 @@ fn marked(record: &Record, partition: i32, now_ms: i64) -> Record {
         key: Bytes::from_static(key.as_bytes()),
         value: Some(value.into()),
     };
+
     let mut headers = record.headers.clone();
     headers.extend([
         header(PARTITION_HEADER, partition.to_string()),
@@ -189,8 +202,11 @@ fn marked(record: &Record, partition: i32, now_ms: i64) -> Record {
 /// its producer: the last one is ours.
 fn old_offset(record: &Record) -> Option<i64> {
     let mut headers = record.headers.iter().rev();
-    let ours = headers.find(|header| header.key == OFFSET_HEADER)?;
-    std::str::from_utf8(ours.value.as_ref()?).ok()?.parse().ok()
+    let header = headers.find(|header| header.key == OFFSET_HEADER)?;
+    std::str::from_utf8(header.value.as_ref()?)
+        .ok()?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]

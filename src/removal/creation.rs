@@ -1,0 +1,254 @@
+//! Finds out whether the destination would create a deleted topic again, and take its held configs.
+//! Must not change a topic: it sends validations.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::takeover::Tiering;
+use truemirror_domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
+use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_kafka::admin::{
+    AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective, passes,
+    to_be_copied, topic_configs, validate_topic_configs,
+};
+use truemirror_kafka::cluster::{Lane, Metadata, Topics};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::obstacle::{Obstacle, Resource, is_denied};
+use super::subject::{Subject, Unknown};
+
+/// True if truemirror has the right to create the topic. Brokers check it before they look whether
+/// the topic exists.
+pub async fn may_create(
+    controller: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<bool, Unknown> {
+    let new_topic = NewTopic {
+        name: Arc::clone(topic),
+        partitions: 1,
+        replication_factor: 1,
+        configs: Vec::new(),
+    };
+    match validate(controller, &new_topic, timeout).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.code().is_none_or(passes) => Err(Unknown::of(error)),
+        Err(error) => Ok(!is_denied(&error)),
+    }
+}
+
+async fn validate(
+    controller: &Connection,
+    topic: &NewTopic,
+    timeout: Duration,
+) -> Result<(), AdminError> {
+    let validate_only = true;
+    create_topic(controller, topic, validate_only, timeout).await?;
+    Ok(())
+}
+
+/// Why the topic could not be created again with its configs.
+pub(super) async fn creation_obstacle(
+    subject: &Subject<'_>,
+    configs: &BySide<Configs>,
+) -> Result<Option<Obstacle>, Unknown> {
+    let settings = subject.settings;
+    let timeout = settings.request_timeout;
+    let controller = subject.controller().await?;
+    if !may_create(&controller, subject.name, timeout).await? {
+        return Ok(Some(Obstacle::Right {
+            side: Side::Destination,
+            operations: vec!["Create"],
+            resource: Resource::Topic(subject.name.to_string()),
+            purpose: "create the topic again",
+        }));
+    }
+
+    let policy = Policy {
+        config_exclude: &|key: &str| settings.config_exclude.matches(key),
+        replication_factor: settings.replication_factor,
+    };
+    let source = topic_configs(&to_be_copied(&configs.source, &Configs::new()));
+    let planned = creation(subject.partition_count(Side::Source), &source, policy);
+    let destination = effective(&configs.destination);
+    let held = held_configs(&source.effective, &destination);
+
+    // Brokers validate configs, replicas and policies only for a free name.
+    let mut new_topic = NewTopic {
+        name: subject.unused_name(),
+        partitions: planned.partitions,
+        replication_factor: planned.replication_factor,
+        configs: planned.configs.clone().into_iter().collect(),
+    };
+    let mut validated = validate(&controller, &new_topic, timeout).await;
+
+    // The real creation leaves out the copied configs that the destination refuses.
+    let error_code = validated.as_ref().err().and_then(AdminError::code);
+    if error_code.is_some_and(ErrorCode::blames_a_config) {
+        new_topic.configs.retain(|(key, _)| held.contains_key(key));
+        validated = validate(&controller, &new_topic, timeout).await;
+    }
+
+    // The held configs that this validation has not covered are tried on the old topic.
+    let mut unvalidated: Values = held
+        .into_iter()
+        .map(|(key, rule)| (key, rule.value()))
+        .collect();
+    match validated {
+        Ok(()) => unvalidated.retain(|key, _| !planned.configs.contains_key(key)),
+        Err(error) if is_denied(&error) => {
+            if let Some(obstacle) = obstacle_by_brokers(subject).await? {
+                return Ok(Some(obstacle));
+            }
+        }
+        Err(error) => {
+            let step = "create a topic with the partitions, replicas and configs of the copy";
+            return Obstacle::of_refusal(error, step).map(Some);
+        }
+    }
+
+    // A tiered topic refuses values that the new topic, which is not tiered, takes.
+    if Tiering::of(&destination) != Tiering::Off {
+        unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
+    }
+    hold_obstacle(subject, unvalidated.into_iter().collect()).await
+}
+
+/// Why the existing topic could not get these configs.
+pub(super) async fn hold_obstacle(
+    subject: &Subject<'_>,
+    held: Vec<(Arc<str>, Arc<str>)>,
+) -> Result<Option<Obstacle>, Unknown> {
+    if held.is_empty() {
+        return Ok(None);
+    }
+
+    let changes: Vec<Wanted> = held
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect();
+    let connection = subject.connection(Side::Destination).await?;
+    let timeout = subject.settings.request_timeout;
+    match validate_topic_configs(&connection, subject.name, &changes, timeout).await {
+        Ok(()) => Ok(None),
+        Err(error) => Obstacle::of_refusal(error, "hold the configs of the copy").map(Some),
+    }
+}
+
+/// Checks a creation without a validation, because truemirror may not create any free name.
+async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, Unknown> {
+    let topics = Topics::Named(vec![Arc::clone(subject.name)]);
+    let metadata = subject.destination.refresh(topics).await;
+    let metadata = metadata.map_err(Unknown::of)?;
+
+    let old_partitions = subject.at_destination.partitions.values();
+    let brokers = Brokers {
+        count: metadata.brokers.len(),
+        configs: read_broker_configs(subject, &metadata).await?,
+        replicas_of_old_topic: old_partitions
+            .map(|partition| partition.replicas.len())
+            .max(),
+    };
+    Ok(brokers.obstacle(subject.name, subject.settings.replication_factor))
+}
+
+/// The configs of one broker of the destination; empty without the right to read them.
+async fn read_broker_configs(
+    subject: &Subject<'_>,
+    metadata: &Metadata,
+) -> Result<Values, Unknown> {
+    let Some(broker) = metadata.brokers.keys().next().copied() else {
+        return Ok(Values::new());
+    };
+
+    let connection = subject.destination.broker(broker, Lane::Control).await;
+    let connection = connection.map_err(Unknown::of)?;
+    match describe_broker_configs(&connection, broker, subject.settings.request_timeout).await {
+        Ok(configs) => Ok(effective(&configs)),
+        Err(error) if is_denied(&error) => Ok(Values::new()),
+        Err(error) => Err(Unknown::of(error)),
+    }
+}
+
+/// What is known about the brokers of the destination.
+struct Brokers {
+    count: usize,
+    configs: Values,
+    replicas_of_old_topic: Option<usize>,
+}
+
+impl Brokers {
+    fn obstacle(&self, topic: &Arc<str>, replication_factor: i16) -> Option<Obstacle> {
+        let replicas = self.replicas_of_new_topic(replication_factor);
+        if replicas > self.count {
+            return Some(Obstacle::Refused(format!(
+                "the new topic needs {replicas} brokers, and the destination has {}; start more \
+                 brokers, or set mirror.topics.replication_factor",
+                self.count
+            )));
+        }
+
+        // Only a validation shows what a policy decides.
+        let has_policy = self.configs.contains_key("create.topic.policy.class.name");
+        has_policy.then(|| Obstacle::Right {
+            side: Side::Destination,
+            operations: vec!["Create"],
+            resource: Resource::TopicPrefix(rescue_prefix(topic)),
+            purpose: "ask the destination's create.topic.policy.class.name about the new topic",
+        })
+    }
+
+    /// A negative `replication_factor` stands for the default of the brokers.
+    fn replicas_of_new_topic(&self, replication_factor: i16) -> usize {
+        if let Ok(configured) = usize::try_from(replication_factor) {
+            return configured;
+        }
+
+        // Without the right to read the default, the old topic is the best evidence of it.
+        let default = self.configs.get("default.replication.factor");
+        let default = default.and_then(|value| value.parse().ok());
+        default.or(self.replicas_of_old_topic).unwrap_or(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_validation_the_brokers_are_counted_and_a_policy_needs_the_right() {
+        let default_3 = Some(("default.replication.factor", "3"));
+        let default_1 = Some(("default.replication.factor", "1"));
+        let policy = Some(("create.topic.policy.class.name", "Strict"));
+
+        // Two brokers with this config, the replication factor, and the replicas of the old topic.
+        let cases = [
+            (None, 2, Some(3), "allowed"),
+            (None, 3, Some(1), "too few brokers"),
+            (default_3, 2, Some(3), "allowed"),
+            (default_3, -1, Some(1), "too few brokers"),
+            (default_1, -1, Some(3), "allowed"),
+            (None, -1, Some(3), "too few brokers"),
+            (None, -1, None, "allowed"),
+            (policy, 2, Some(2), "needs Create"),
+        ];
+        for (config, replication_factor, replicas_of_old_topic, expected) in cases {
+            let configs = config.map(|(key, value)| (key.into(), value.into()));
+            let brokers = Brokers {
+                count: 2,
+                configs: configs.into_iter().collect(),
+                replicas_of_old_topic,
+            };
+
+            let outcome = match brokers.obstacle(&"orders".into(), replication_factor) {
+                None => "allowed",
+                Some(Obstacle::Refused(_)) => "too few brokers",
+                Some(Obstacle::Right { .. }) => "needs Create",
+                Some(obstacle) => panic!("{obstacle:?}"),
+            };
+            assert_eq!(outcome, expected, "{config:?} {replication_factor}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Decides what the copy after a removal needs: offsets, rights and a fill. Must not send a
+//! request.
+
+use std::collections::BTreeMap;
+
+use truemirror_kafka::admin::permissions::{
+    ALTER_CONFIGS, DELETE, DESCRIBE_CONFIGS, Operation, READ, WRITE,
+};
+use truemirror_verify::{Ends, Surplus};
+
+use super::obstacle::Obstacle;
+
+/// The records that a removal takes away.
+#[derive(Clone, Copy, Debug)]
+pub enum Extent<'a> {
+    /// The whole topic.
+    Topic,
+    /// By partition, the end of its log.
+    Ends(&'a [(i32, Surplus)]),
+}
+
+/// A log of the source that is copied after the removal.
+#[derive(Debug)]
+pub(super) struct LogToCopy {
+    pub(super) partition: i32,
+    /// The first offset that the destination needs.
+    pub(super) from: i64,
+    pub(super) source: Ends,
+}
+
+impl LogToCopy {
+    /// True if the source has removed the first offsets that the destination needs.
+    pub(super) fn begins_with_gap(&self) -> bool {
+        self.from < self.source.log_start
+    }
+}
+
+/// Leaves out the partitions that lose no record.
+pub(super) fn logs_to_copy(
+    extent: Extent<'_>,
+    source_ends: &BTreeMap<i32, Ends>,
+) -> Vec<LogToCopy> {
+    let logs = source_ends.iter().filter_map(|(partition, source)| {
+        let from = match extent {
+            Extent::Topic => source.log_start,
+            Extent::Ends(cuts) => {
+                let (_, cut) = cuts.iter().find(|(index, _)| index == partition)?;
+                cut.from
+            }
+        };
+        Some(LogToCopy {
+            partition: *partition,
+            from,
+            source: *source,
+        })
+    });
+    logs.collect()
+}
+
+/// The operations on the destination topic that the removal and the next copy need.
+pub(super) fn destination_operations(
+    extent: Extent<'_>,
+    to_copy: &[LogToCopy],
+    has_write_fence: bool,
+) -> Vec<Operation> {
+    let mut operations = Vec::new();
+
+    // A write fence hides the right to write, and the mirror takes it over before it removes
+    // anything.
+    if !has_write_fence {
+        operations.push(WRITE);
+    }
+    operations.extend([READ, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
+
+    // DeleteRecords removes the fill in front of the source's first offset.
+    if matches!(extent, Extent::Topic) || to_copy.iter().any(LogToCopy::begins_with_gap) {
+        operations.push(DELETE);
+    }
+    operations
+}
+
+/// A new topic begins at offset 0, so all offsets in front of the source's start need a fill.
+pub(super) fn long_prefix_obstacle(to_copy: &[LogToCopy], limit: i64) -> Option<Obstacle> {
+    let log = to_copy.iter().find(|log| log.source.log_start > limit)?;
+    Some(Obstacle::Fatal(format!(
+        "partition {} of the source starts at offset {}, and mirror.fill.prefix_limit allows \
+         {limit} to be filled in front of it; nothing was deleted; raise this limit, or set \
+         mirror.fill.method = \"takeover\"",
+        log.partition, log.source.log_start
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Partition 0 is empty, and partition 1 has the offsets from 50 to 90.
+    fn source_ends() -> BTreeMap<i32, Ends> {
+        let ends = Ends {
+            log_start: 50,
+            high_watermark: 90,
+            last_stable: 90,
+        };
+        [(0, Ends::default()), (1, ends)].into()
+    }
+
+    fn cut(partition: i32, from: i64) -> [(i32, Surplus); 1] {
+        let surplus = Surplus {
+            from,
+            end: 100,
+            records: 1,
+            own_from: from,
+            is_cleaned: false,
+        };
+        [(partition, surplus)]
+    }
+
+    #[test]
+    fn a_new_topic_copies_all_logs_and_a_cut_only_its_own() {
+        let starts = |extent| -> Vec<_> {
+            let logs = logs_to_copy(extent, &source_ends());
+            logs.iter().map(|log| (log.partition, log.from)).collect()
+        };
+        let cuts = cut(1, 70);
+
+        assert_eq!(starts(Extent::Topic), [(0, 0), (1, 50)]);
+        assert_eq!(starts(Extent::Ends(&cuts)), [(1, 70)]);
+        assert_eq!(starts(Extent::Ends(&[])), []);
+    }
+
+    #[test]
+    fn delete_is_needed_for_a_new_topic_and_for_a_cut_below_the_start_of_the_source() {
+        let cases = [
+            (None, true),
+            (Some(cut(1, 49)), true),
+            (Some(cut(1, 50)), false),
+            (Some(cut(1, 90)), false),
+            (Some(cut(0, 0)), false),
+        ];
+        for (cuts, needs_delete) in cases {
+            let extent = cuts
+                .as_ref()
+                .map_or(Extent::Topic, |cuts| Extent::Ends(cuts));
+            let to_copy = logs_to_copy(extent, &source_ends());
+
+            for has_write_fence in [false, true] {
+                let operations = destination_operations(extent, &to_copy, has_write_fence);
+                assert_eq!(operations.contains(&DELETE), needs_delete, "{extent:?}");
+                assert_eq!(operations.contains(&WRITE), !has_write_fence);
+                assert!(operations.contains(&READ) && operations.contains(&ALTER_CONFIGS));
+            }
+        }
+    }
+
+    #[test]
+    fn no_topic_is_deleted_whose_prefix_is_too_long_to_fill() {
+        let to_copy = logs_to_copy(Extent::Topic, &source_ends());
+        assert_eq!(long_prefix_obstacle(&to_copy, 50), None);
+
+        let Some(Obstacle::Fatal(message)) = long_prefix_obstacle(&to_copy, 49) else {
+            panic!("the prefix is longer than the limit");
+        };
+        assert!(message.starts_with("partition 1 of the source starts at offset 50"));
+    }
+}

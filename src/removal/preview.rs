@@ -1,0 +1,188 @@
+//! Foresees what `on_divergence` does with a topic. Must not change a cluster.
+
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::with_command;
+use truemirror_takeover::{Takeover, TakeoverError};
+use truemirror_verify::Surplus;
+
+use super::amount::Amount;
+use super::comparison::Verdict;
+use super::needs::Extent;
+use super::obstacle::Obstacle;
+use super::subject::{Subject, Unknown};
+
+/// The next thing that happens to a topic whose desired state is MIRRORING.
+#[derive(Clone, Debug)]
+pub enum Preview {
+    /// The copy goes on. The message can have a warning.
+    Continues(String),
+    /// A partition becomes FAILED with this reason, and no record is removed.
+    Fails(String),
+    Removes(Removal),
+}
+
+/// A deletion or a truncation.
+#[derive(Clone, Debug)]
+pub struct Removal {
+    /// The first difference.
+    pub reason: String,
+    /// By partition, the end that is removed; empty if the topic is deleted.
+    pub cuts: Vec<(i32, Surplus)>,
+    pub amount: Amount,
+    /// Nothing is removed while there are any.
+    pub obstacles: Vec<Obstacle>,
+}
+
+/// What the policy makes of a comparison.
+enum Decision {
+    KeepRecords(Preview),
+    Recreate { reason: String },
+    Truncate { reason: String },
+}
+
+impl Decision {
+    /// Records go only for a proven difference, and only if the policy says so.
+    fn of(verdict: Verdict, policy: OnDivergence) -> Result<Self, Unknown> {
+        let preview = match verdict {
+            Verdict::Same => {
+                Preview::Continues("the source has all records of the destination".to_owned())
+            }
+            Verdict::BehindStop(message) => Preview::Continues(message),
+            Verdict::Fails(message) => Preview::Fails(message),
+            Verdict::Unknown(message) => return Err(Unknown(message)),
+            Verdict::Differs(reason) => match policy {
+                OnDivergence::Fail => Preview::Fails(format!("{reason}; {}", policy.remedy())),
+                OnDivergence::Recreate => return Ok(Self::Recreate { reason }),
+                OnDivergence::Truncate => return Ok(Self::Truncate { reason }),
+            },
+        };
+        Ok(Self::KeepRecords(preview))
+    }
+}
+
+impl Subject<'_> {
+    /// Compares the partitions that are not being copied, and counts the records that the policy
+    /// would remove.
+    #[truemirror_host::boxed]
+    pub async fn preview(&self, takeover: Option<&Takeover>) -> Result<Preview, Unknown> {
+        let is_copied = |index: &i32| {
+            let state = self.state(*index).map(|value| value.state);
+            matches!(
+                state,
+                Some(PartitionState::Mirroring | PartitionState::EpochFencing)
+            )
+        };
+        let resting = self.common_partitions().filter(|index| !is_copied(index));
+        let verdict = self.compare(resting.collect()).await;
+
+        let mut preview = match Decision::of(verdict, self.settings.on_divergence)? {
+            Decision::KeepRecords(preview) => preview,
+            Decision::Recreate { reason } => self.preview_recreation(reason).await?,
+            Decision::Truncate { reason } => self.preview_truncation(reason, takeover).await?,
+        };
+
+        if let Preview::Removes(removal) = &mut preview
+            && self.settings.rescue
+            && removal.amount.only_at_destination > 0
+        {
+            removal.obstacles.extend(self.rescue_obstacle().await?);
+        }
+        Ok(preview)
+    }
+
+    async fn preview_recreation(&self, reason: String) -> Result<Preview, Unknown> {
+        let obstacles = self.obstacles(Extent::Topic).await?;
+        let rescue_starts = self.own_offsets().await?;
+        let amount = self.amount(Extent::Topic, &rescue_starts).await?;
+
+        Ok(Preview::Removes(Removal {
+            reason,
+            cuts: Vec::new(),
+            amount,
+            obstacles,
+        }))
+    }
+
+    async fn preview_truncation(
+        &self,
+        reason: String,
+        takeover: Option<&Takeover>,
+    ) -> Result<Preview, Unknown> {
+        let cuts = self.surpluses(self.common_partitions().collect()).await?;
+        if cuts.is_empty() {
+            let message = format!("{reason}; no partition has an end that truemirror could remove");
+            return Ok(Preview::Fails(message));
+        }
+
+        let mut obstacles = self.obstacles(Extent::Ends(&cuts)).await?;
+        obstacles.extend(self.takeover_obstacle(takeover, &cuts).await);
+
+        let rescue_starts: Vec<_> = cuts
+            .iter()
+            .map(|(index, cut)| (*index, cut.own_from))
+            .collect();
+        let amount = self.amount(Extent::Ends(&cuts), &rescue_starts).await?;
+
+        Ok(Preview::Removes(Removal {
+            reason,
+            cuts,
+            amount,
+            obstacles,
+        }))
+    }
+
+    /// Why truemirror could not make these cuts. A retriable error is no obstacle: the cut follows
+    /// when it has passed.
+    async fn takeover_obstacle(
+        &self,
+        takeover: Option<&Takeover>,
+        cuts: &[(i32, Surplus)],
+    ) -> Option<Obstacle> {
+        let takeover = takeover?;
+        let uploads = takeover.check_uploads(&self.cuts(cuts)).await;
+        let checked = match uploads {
+            refused @ Err(TakeoverError::Refused(_)) => refused.map(drop),
+            Ok(_) | Err(TakeoverError::Passing(_)) => takeover.check().await,
+        };
+
+        let Err(TakeoverError::Refused(message)) = checked else {
+            return None;
+        };
+        let message = with_command(&message, &self.settings.mirror, self.name);
+        Some(Obstacle::Fatal(message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_go_only_for_a_difference_and_only_by_the_policy() {
+        let why = || "why".to_owned();
+        let policies = [
+            OnDivergence::Fail,
+            OnDivergence::Recreate,
+            OnDivergence::Truncate,
+        ];
+        let cases = [
+            (Verdict::Same, ["continues"; 3]),
+            (Verdict::BehindStop(why()), ["continues"; 3]),
+            (Verdict::Fails(why()), ["fails"; 3]),
+            (Verdict::Unknown(why()), ["unknown"; 3]),
+            (Verdict::Differs(why()), ["fails", "recreates", "truncates"]),
+        ];
+        for (verdict, expected) in cases {
+            let outcomes = policies.map(|policy| match Decision::of(verdict.clone(), policy) {
+                Ok(Decision::KeepRecords(Preview::Continues(_))) => "continues",
+                Ok(Decision::KeepRecords(Preview::Fails(_))) => "fails",
+                Ok(Decision::KeepRecords(preview)) => panic!("{preview:?}"),
+                Ok(Decision::Recreate { .. }) => "recreates",
+                Ok(Decision::Truncate { .. }) => "truncates",
+                Err(_) => "unknown",
+            });
+            assert_eq!(outcomes, expected, "{verdict:?}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Collects records into batches for the rescue topic. Must not write them.
+
+use bytes::Bytes;
+use truemirror_wire::records::Record;
+
+/// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
+const BATCH_BYTES: usize = 512 * 1024;
+
+/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and
+/// our three headers.
+const RECORD_OVERHEAD: usize = 160;
+
+/// The most bytes for the two lengths of a header.
+const HEADER_OVERHEAD: usize = 10;
+
+#[derive(Default)]
+pub(super) struct Batcher {
+    records: Vec<Record>,
+    bytes: usize,
+}
+
+impl Batcher {
+    /// Returns the previous batch if this record does not fit into it.
+    pub(super) fn push(&mut self, record: Record) -> Option<Vec<Record>> {
+        let size = largest_size(&record);
+        let full_batch = if self.bytes.saturating_add(size) > BATCH_BYTES {
+            std::mem::take(self).finish()
+        } else {
+            None
+        };
+
+        self.bytes = self.bytes.saturating_add(size);
+        self.records.push(record);
+        full_batch
+    }
+
+    /// The last batch, unless it is empty.
+    pub(super) fn finish(self) -> Option<Vec<Record>> {
+        (!self.records.is_empty()).then_some(self.records)
+    }
+}
+
+/// The most bytes that the record takes in the rescue topic.
+fn largest_size(record: &Record) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let own_parts = [RECORD_OVERHEAD, length(&record.key), length(&record.value)];
+    let header_parts = record
+        .headers
+        .iter()
+        .flat_map(|header| [HEADER_OVERHEAD, header.key.len(), length(&header.value)]);
+
+    own_parts
+        .into_iter()
+        .chain(header_parts)
+        .fold(0, usize::saturating_add)
+}
