@@ -16,7 +16,8 @@ pub mod address {
 
 pub mod align {
     pub use truemirror_domain::records::align::{
-        AlignFailure, COMPARED_OFFSETS, Ends, InitialCheck, OnGap, Ownership, Shared, first_look,
+        AlignFailure, COMPARED_OFFSETS, CommonRecords as Shared, Ends, InitialCheck, OnGap,
+        Ownership, judge_ends as first_look,
     };
 
     pub use crate::legacy::logs::first_difference;
@@ -45,10 +46,11 @@ pub mod back_off {
 
 pub mod desired {
     pub use truemirror_domain::topics::desired::{
-        Creation, HeldRule, Hold, Policy, RefusedPartitions, SourceConfigs, Step, TopicEntry,
-        TopicGate, TopicIdentity, TopicSet, Values, Wanted, another_source, belongs_to_its_owner,
-        creation, held_configs, is_copied, max_message_bytes, may_be_mirrored, missing_holds,
-        never_copied, next_step, refused_for, restored_configs, sight, tombstones_kept,
+        ConfigChange as Wanted, Creation, HeldRule, Hold, Policy, RefusedPartitions, SourceConfigs,
+        TopicAction as Step, TopicEntry, TopicGate, TopicIdentity, TopicSet, Values,
+        another_source, belongs_to_its_owner, compare_topic_ids as sight, creation, held_configs,
+        is_copied, max_message_bytes, may_be_mirrored, missing_holds, never_copied, next_step,
+        refused_for, restored_configs, tombstones_kept,
     };
 
     pub use crate::legacy::renamed::Sight;
@@ -72,7 +74,8 @@ pub mod fill {
 
 pub mod forecast {
     pub use truemirror_domain::failover::forecast::{
-        Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail, repeated,
+        Batch, Count, Forecast, Loss, Repeat, StopTime, Tail, UncommittedTransaction as Open,
+        repeated,
     };
 }
 
@@ -81,8 +84,10 @@ pub mod groups {
 }
 
 pub mod history {
-    pub use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
-    pub use truemirror_domain::state_topic::round::{Author, Fact, History};
+    pub use truemirror_domain::failback::history::{
+        OwnTurn as OwnRound, behind_stop, stopped_ends,
+    };
+    pub use truemirror_domain::state_topic::turn::{Author, AuthoredTurn as Fact, History};
 }
 
 pub mod lag {
@@ -193,7 +198,8 @@ pub mod status {
 
 pub mod takeover {
     pub use truemirror_domain::takeover::{
-        AbortReason, Aim, CutLog, FollowerRequest, FollowerResponse, Shown, Step, next,
+        AbortReason, Aim, CutLog, FollowerRequest, FollowerResponse, ShownReplicas as Shown,
+        TakeoverStep as Step, next,
     };
 
     pub use crate::legacy::renamed::{Asked, FollowerAnswer as Answer, Surprise};
@@ -201,8 +207,8 @@ pub mod takeover {
 
 pub mod topic_configs {
     pub use truemirror_domain::topics::configs::{
-        Ledger, OneByOne, Own, acts_otherwise, differences, in_words, is_to_be_held_anew, renewed,
-        still_to_be_restored, to_be_held,
+        Ledger, OneByOne, OwnValues as Own, acts_otherwise, differences, in_words,
+        is_to_be_held_anew, renewed, still_to_be_restored, to_be_held,
     };
 }
 

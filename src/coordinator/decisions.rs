@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::QuotaValue;
-use truemirror_domain::shard::{Command, EpochChange, FenceChange, Refusal, Selected, StopOptions};
+use truemirror_domain::shard::{
+    Command, EpochChange, FenceChange, Refusal, Selected, StopOptions, SwitchRefusal,
+};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
@@ -15,7 +17,7 @@ use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
-use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
@@ -94,7 +96,7 @@ decisions! {
 
     /// Records the values that `stop` sets back for held configs, each topic independently. True if
     /// the topic is held now. See `Draft::renew_restored`.
-    fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<Wanted>)>) -> Vec<bool> {
+    fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<ConfigChange>)>) -> Vec<bool> {
         topics.into_iter()
             .map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
             .collect()
@@ -194,7 +196,7 @@ decisions! {
         draft,
         mirror: &Arc<str>,
         topics: Vec<FillTopic>
-    ) -> Vec<(FillTopic, Vec<Wanted>)> {
+    ) -> Vec<(FillTopic, Vec<ConfigChange>)> {
         let recorded = topics.into_iter().filter_map(|topic| {
             let FillTopic { name, destination_topic_id, own } = &topic;
             let restored = draft.record_fill_configs(mirror, name, *destination_topic_id, own)?;
@@ -310,10 +312,8 @@ decisions! {
         options: SwitchOptions,
         is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static,
         dry_run: bool
-    ) -> Result<Selected, String> {
-        draft
-            .begin_switch(mirror, options, is_meant, dry_run)
-            .map_err(|refusal| refusal.to_string())
+    ) -> Result<Selected, SwitchRefusal> {
+        draft.begin_switch(mirror, options, is_meant, dry_run)
     }
 
     /// See `Draft::advance_switch`.

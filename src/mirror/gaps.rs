@@ -13,7 +13,7 @@ use truemirror_domain::append::{self, is_of_truemirror};
 use truemirror_domain::fill::{FillStage, Way};
 use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 
 use truemirror_kafka::consumer_groups::readers::{Readers, ReadersError, reading_groups};
 use truemirror_kafka::records::replica::{Replica, ReplicaError};
@@ -182,7 +182,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     let record = cx.parts.states.model().topic(&cx.name, &name.topic);
     let mirrored_id = record.unwrap_or_default().destination_topic_id;
     let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
-    if sight(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
+    if compare_topic_ids(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
         // The empty records are gone with their topic.
         partition.gap_mut().set_own_end(OwnEnd::Unread);
         return partition.write_fill_stage(FillStage::None, cx, effects);

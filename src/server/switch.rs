@@ -70,7 +70,7 @@ impl MirrorService {
             .states
             .begin_switch(&mirror, options.clone(), is_meant, dry_run)
             .await?
-            .map_err(|reason| Refusal::Elsewhere(reason.into()))?;
+            .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
         let result = SwitchResult {
             id: selected.id,
             was_running: selected.was_running,

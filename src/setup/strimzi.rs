@@ -9,7 +9,7 @@ use clap::Args;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{describe_configs, topic_configs};
 use truemirror_preflight::mirrors::{Endpoint, UnknownMirror, selected};
@@ -102,8 +102,8 @@ fn restored_configs(
     states: &ReadModel,
     mirrors: &[&Mirror],
     destination: &Connected,
-) -> BTreeMap<Arc<str>, Vec<Wanted>> {
-    let mut restored: BTreeMap<Arc<str>, Vec<Wanted>> = BTreeMap::new();
+) -> BTreeMap<Arc<str>, Vec<ConfigChange>> {
+    let mut restored: BTreeMap<Arc<str>, Vec<ConfigChange>> = BTreeMap::new();
     for mirror in mirrors {
         for topic in states.topics(&mirror.name.as_str().into()).into_keys() {
             restored.insert(topic, Vec::new());

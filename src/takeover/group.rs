@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
-use truemirror_domain::takeover::{AbortReason, Step, Tiering};
+use truemirror_domain::takeover::{AbortReason, TakeoverStep, Tiering};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_wire::api::fetch::ReplicaState;
@@ -217,12 +217,12 @@ impl Cohort<'_> {
         taken: &TakenPartition,
         is_fenced: bool,
         metadata: &Metadata,
-    ) -> Result<Step, TakeoverError> {
+    ) -> Result<TakeoverStep, TakeoverError> {
         let step = taken.step(self.us, is_fenced, metadata);
         let has_empty_isr = taken
             .find_in(metadata)
             .is_some_and(|listed| listed.isr.is_empty());
-        if !has_empty_isr || !matches!(step, Step::Incomplete(_)) {
+        if !has_empty_isr || !matches!(step, TakeoverStep::Incomplete(_)) {
             return Ok(step);
         }
 
@@ -266,14 +266,14 @@ impl Cohort<'_> {
 
     /// True if no partition needs another step. A partition that keeps us in its list of replicas
     /// then gets that as its outcome.
-    fn settle(&mut self, steps: &[Step]) -> bool {
-        let is_settled = |(taken, step): (&TakenPartition, &Step)| taken.is_settled(step);
+    fn settle(&mut self, steps: &[TakeoverStep]) -> bool {
+        let is_settled = |(taken, step): (&TakenPartition, &TakeoverStep)| taken.is_settled(step);
         if !self.partitions.iter().zip(steps).all(is_settled) {
             return false;
         }
 
         for (taken, step) in self.partitions.iter_mut().zip(steps) {
-            if let Step::Incomplete(broker) = step {
+            if let TakeoverStep::Incomplete(broker) = step {
                 taken.outcome = Some(Err(TakeoverError::incomplete(&taken.partition, *broker)));
             }
         }
@@ -329,17 +329,17 @@ impl Cohort<'_> {
 
     /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing
     /// gives its partitions back.
-    fn check_steps(&mut self, steps: &[Step]) -> Result<(), TakeoverError> {
+    fn check_steps(&mut self, steps: &[TakeoverStep]) -> Result<(), TakeoverError> {
         let has_running_task = self.has_running_task();
         let mut removed = Vec::new();
         for (taken, step) in self.partitions.iter().zip(steps) {
             let partition = &taken.partition;
             match step {
-                Step::GiveUp(reason @ AbortReason::Removed) => {
+                TakeoverStep::GiveUp(reason @ AbortReason::Removed) => {
                     removed.push((taken.key(), TakeoverError::at(partition, reason)));
                 }
-                Step::GiveUp(reason) => return Err(TakeoverError::at(partition, reason)),
-                Step::Fence if has_running_task => {
+                TakeoverStep::GiveUp(reason) => return Err(TakeoverError::at(partition, reason)),
+                TakeoverStep::Fence if has_running_task => {
                     return Err(TakeoverError::at(partition, "a broker is not in sync"));
                 }
                 _ => {}
@@ -352,15 +352,17 @@ impl Cohort<'_> {
 
     async fn take_steps(
         &mut self,
-        steps: Vec<Step>,
+        steps: Vec<TakeoverStep>,
         metadata: &Metadata,
     ) -> Result<(), TakeoverError> {
         self.check_steps(&steps)?;
 
-        let must_fence = steps.contains(&Step::Fence);
+        let must_fence = steps.contains(&TakeoverStep::Fence);
         // truemirror joins partitions only while it is fenced, so it stays fenced until it has joined all.
-        let must_unfence = steps.contains(&Step::Unfence)
-            && !steps.iter().any(|step| matches!(step, Step::Assign(_)));
+        let must_unfence = steps.contains(&TakeoverStep::Unfence)
+            && !steps
+                .iter()
+                .any(|step| matches!(step, TakeoverStep::Assign(_)));
         let DueRequests {
             assigned,
             preferred,
@@ -397,14 +399,14 @@ impl Cohort<'_> {
     }
 
     /// Sorts the steps by their requests, and notes them as taken.
-    fn due_requests(&mut self, steps: Vec<Step>, metadata: &Metadata) -> DueRequests {
+    fn due_requests(&mut self, steps: Vec<TakeoverStep>, metadata: &Metadata) -> DueRequests {
         let mut due = DueRequests::default();
         for (taken, step) in self.partitions.iter_mut().zip(steps) {
             let partition = taken.partition.clone();
             match &step {
-                Step::Done | Step::Incomplete(_) | Step::GiveUp(_) => {}
-                Step::Fence | Step::Unfence => {}
-                Step::Follow => {
+                TakeoverStep::Done | TakeoverStep::Incomplete(_) | TakeoverStep::GiveUp(_) => {}
+                TakeoverStep::Fence | TakeoverStep::Unfence => {}
+                TakeoverStep::Follow => {
                     if let Some(followed) = taken.followed()
                         && let Some(listed) = taken.find_in(metadata)
                         && let Some(leader) = listed.leader
@@ -413,12 +415,12 @@ impl Cohort<'_> {
                     }
                 }
                 _ if !taken.begin_step(&step) => {}
-                Step::Lead => due.preferred.push((taken.key(), partition)),
-                Step::Revive => due.unclean.push(partition),
-                Step::Assign(replicas) | Step::Return(replicas) => {
+                TakeoverStep::Lead => due.preferred.push((taken.key(), partition)),
+                TakeoverStep::Revive => due.unclean.push(partition),
+                TakeoverStep::Assign(replicas) | TakeoverStep::Return(replicas) => {
                     due.assigned.push((partition, Some(replicas.clone())))
                 }
-                Step::Cancel(_) => due.assigned.push((partition, None)),
+                TakeoverStep::Cancel(_) => due.assigned.push((partition, None)),
             }
         }
         due

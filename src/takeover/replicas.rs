@@ -8,7 +8,7 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
 use truemirror_domain::address::Address;
-use truemirror_domain::takeover::{RealBroker, Step, without_isr};
+use truemirror_domain::takeover::{RealBroker, TakeoverStep, without_isr};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
 use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
@@ -179,7 +179,7 @@ impl Replicas<'_> {
         &self,
         us: BrokerId,
         partition: &TopicPartition,
-    ) -> Result<Option<Step>, TakeoverError> {
+    ) -> Result<Option<TakeoverStep>, TakeoverError> {
         let cursor = Cursor::default()
             .with_topic_name(text(&partition.topic))
             .with_partition_index(partition.partition);

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::takeover::{AbortReason, Aim, Shown, Step, Tiering, Unserved, next};
+use truemirror_domain::takeover::{
+    AbortReason, Aim, ShownReplicas, TakeoverStep, Tiering, Unserved, next,
+};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -183,13 +185,13 @@ fn check_replicas(
         return Err(UnfitLoad::Unlisted);
     };
 
-    let shown = Shown {
+    let shown = ShownReplicas {
         replicas: &partition.replicas,
         isr: &partition.isr,
     };
     match (next(us, true, shown, Aim::Cut), partition.leader) {
-        (Step::GiveUp(reason), _) => Err(UnfitLoad::Replicas(reason)),
-        (Step::Assign(_), Some(leader)) => {
+        (TakeoverStep::GiveUp(reason), _) => Err(UnfitLoad::Replicas(reason)),
+        (TakeoverStep::Assign(_), Some(leader)) => {
             let checked = CheckedLoad {
                 load,
                 replicas: partition.replicas.clone(),
@@ -197,7 +199,7 @@ fn check_replicas(
             };
             Ok((leader, checked))
         }
-        (Step::Assign(_), None) => Err(UnfitLoad::NoLeader),
+        (TakeoverStep::Assign(_), None) => Err(UnfitLoad::NoLeader),
         _ => Err(UnfitLoad::NotGivenBack(us)),
     }
 }

@@ -10,7 +10,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 use truemirror_domain::address::Address;
-use truemirror_domain::takeover::{Aim, Shown, Step, is_added, is_stray, next, without_us};
+use truemirror_domain::takeover::{
+    Aim, ShownReplicas, TakeoverStep, is_added, is_stray, next, without_us,
+};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, Topics};
 
@@ -169,10 +171,10 @@ impl Strays<'_> {
 
         for partition in &leftovers.named {
             match self.return_step(partition, &metadata).await? {
-                Step::Incomplete(broker) => {
+                TakeoverStep::Incomplete(broker) => {
                     leftovers.incomplete = Some(TakeoverError::incomplete(partition, broker))
                 }
-                step if step != Step::Revive && reassigning.contains(partition) => {}
+                step if step != TakeoverStep::Revive && reassigning.contains(partition) => {}
                 _ => {
                     let topic = &partition.topic;
                     leftovers.abandoned.push(TakenPartition::abandoned(
@@ -194,11 +196,11 @@ impl Strays<'_> {
         &self,
         partition: &TopicPartition,
         metadata: &Metadata,
-    ) -> Result<Step, TakeoverError> {
+    ) -> Result<TakeoverStep, TakeoverError> {
         let topic = metadata.topics.get(&partition.topic);
         let Some(listed) = topic.and_then(|topic| topic.partitions.get(&partition.partition))
         else {
-            return Ok(Step::Done);
+            return Ok(TakeoverStep::Done);
         };
 
         let replicas = listed.replicas.as_slice();
@@ -212,7 +214,7 @@ impl Strays<'_> {
         Ok(next(
             self.us,
             is_fenced,
-            Shown { replicas, isr },
+            ShownReplicas { replicas, isr },
             Aim::Return,
         ))
     }

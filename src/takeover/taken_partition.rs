@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::takeover::{Aim, CutLog, Shown, Step, Tiering, Unserved, next};
+use truemirror_domain::takeover::{
+    Aim, CutLog, ShownReplicas, TakeoverStep, Tiering, Unserved, next,
+};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, PartitionMetadata};
 
@@ -37,7 +39,7 @@ pub(super) struct TakenPartition {
     topic_id: TopicId,
     pub(super) task: Task,
     /// The last step that changed something, and when it was taken.
-    last_step: Option<(Step, Instant)>,
+    last_step: Option<(TakeoverStep, Instant)>,
     /// With an outcome, the partition goes back to its real brokers.
     pub(super) outcome: Option<Result<(), TakeoverError>>,
 }
@@ -143,7 +145,7 @@ impl TakenPartition {
     }
 
     /// The next change of the partition's replicas. `is_fenced` is about truemirror's broker.
-    pub(super) fn step(&self, us: BrokerId, is_fenced: bool, metadata: &Metadata) -> Step {
+    pub(super) fn step(&self, us: BrokerId, is_fenced: bool, metadata: &Metadata) -> TakeoverStep {
         let aim = match self.outcome {
             None => Aim::Cut,
             Some(_) => Aim::Return,
@@ -151,9 +153,9 @@ impl TakenPartition {
 
         // A deleted topic needs nothing more.
         let Some(listed) = self.find_in(metadata) else {
-            return Step::Done;
+            return TakeoverStep::Done;
         };
-        let shown = Shown {
+        let shown = ShownReplicas {
             replicas: &listed.replicas,
             isr: &listed.isr,
         };
@@ -232,27 +234,28 @@ impl TakenPartition {
 
     /// True if the request that gives the partition back was sent.
     pub(super) const fn is_returned(&self) -> bool {
-        matches!(self.last_step, Some((Step::Return(_), _)))
+        matches!(self.last_step, Some((TakeoverStep::Return(_), _)))
     }
 
     /// The real brokers, if the last request has cancelled the reassignment that adds truemirror.
     pub(super) fn brokers_after_cancel(&self) -> Option<Vec<BrokerId>> {
         match &self.last_step {
-            Some((Step::Cancel(real_brokers), _)) => Some(real_brokers.clone()),
+            Some((TakeoverStep::Cancel(real_brokers), _)) => Some(real_brokers.clone()),
             _ => None,
         }
     }
 
     /// True if the partition needs nothing more than this step.
-    pub(super) fn is_settled(&self, step: &Step) -> bool {
+    pub(super) fn is_settled(&self, step: &TakeoverStep) -> bool {
         // Metadata without truemirror can be older than the reassignment that adds it.
-        let is_joining =
-            matches!(&self.last_step, Some((Step::Assign(_), at)) if at.elapsed() < METADATA_LAG);
-        self.outcome.is_some() && !is_joining && matches!(step, Step::Done | Step::Incomplete(_))
+        let is_joining = matches!(&self.last_step, Some((TakeoverStep::Assign(_), at)) if at.elapsed() < METADATA_LAG);
+        self.outcome.is_some()
+            && !is_joining
+            && matches!(step, TakeoverStep::Done | TakeoverStep::Incomplete(_))
     }
 
     /// Notes the step as taken and returns true, unless the same step was taken a moment ago.
-    pub(super) fn begin_step(&mut self, step: &Step) -> bool {
+    pub(super) fn begin_step(&mut self, step: &TakeoverStep) -> bool {
         let was_just_taken = self
             .last_step
             .as_ref()

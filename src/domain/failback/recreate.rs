@@ -3,13 +3,11 @@
 //! delete anything.
 //!
 //! ```text
-//!  an owner: FAILED, "topic X differs at offset n"
-//!      │
-//!  coordinator: marks X ──► all owners: FAILED, "waiting for X" ──► coordinator: deletes X ──► creates a new topic Y
-//!      │                                                                                              │
-//!      └─ an operator pauses or stops the topic: removes the mark         coordinator: records Y without a mark
-//!                                                                                                     │
-//!                                              all owners: my record is about X, so LOG_TRUNCATION ◄──┘
+//! an owner     writes FAILED: topic X differs at offset n
+//! coordinator  marks X, and removes the mark if an operator pauses or stops the topic
+//! all owners   end their appends, and write FAILED: they wait for X
+//! coordinator  deletes X, creates a new topic Y, and records Y without a mark
+//! all owners   see that their records are about X, and write LOG_TRUNCATION
 //! ```
 //!
 //! The mark has the topic id. truemirror writes the mark first, and deletes only the topic with
@@ -182,20 +180,29 @@ pub enum Next {
 
 /// The next step. Ignores topics without an id, because the old topic would look like the new one.
 pub fn next(inputs: &Inputs<'_>) -> Next {
-    let wanted = inputs.policy != OnDivergence::Fail && inputs.desired == DesiredState::Mirroring;
+    let may_repair =
+        inputs.policy != OnDivergence::Fail && inputs.desired == DesiredState::Mirroring;
+
     match (inputs.marked, inputs.there) {
-        (None, Some(there)) if wanted && !there.is_zero() => begin(there, inputs.partitions),
+        (None, Some(existing)) if may_repair && !existing.is_zero() => {
+            begin(existing, inputs.partitions)
+        }
         (None, _) => Next::Nothing,
         (Some(_), None) => Next::Create,
-        (Some(marked), Some(there)) if marked != there => Next::Take { topic_id: there },
-        (Some(topic_id), Some(_)) if !wanted => Next::Withdraw { topic_id },
+        (Some(marked), Some(existing)) if marked != existing => Next::Take { topic_id: existing },
+        (Some(topic_id), Some(_)) if !may_repair => Next::Withdraw { topic_id },
         (Some(topic_id), Some(_)) => {
-            let aside = |value: &PartitionValue| {
-                divergence(value).is_some_and(|found| found.destination_topic_id == topic_id)
+            // No owner appends any more once each has recorded FAILED for the marked topic.
+            let stands_aside = |value: &PartitionValue| {
+                divergence(value)
+                    .is_some_and(|divergence| divergence.destination_topic_id == topic_id)
             };
-            let all_aside = inputs.partitions.iter().all(|(_, value)| aside(value));
+            let have_all_stopped = inputs
+                .partitions
+                .iter()
+                .all(|(_, value)| stands_aside(value));
             match inputs.policy {
-                _ if !all_aside => Next::Nothing,
+                _ if !have_all_stopped => Next::Nothing,
                 OnDivergence::Truncate => Next::Truncate { topic_id },
                 OnDivergence::Fail | OnDivergence::Recreate => Next::Delete { topic_id },
             }
@@ -209,22 +216,27 @@ fn begin(topic_id: TopicId, partitions: &[(i32, PartitionValue)]) -> Next {
     if partitions.iter().any(|(_, value)| stopping(value)) {
         return Next::Nothing;
     }
-    let differs = partitions.iter().find_map(|(partition, value)| {
-        let found = divergence(value).filter(|found| found.differs_in(topic_id))?;
-        Some((*partition, found.offset))
-    });
-    differs.map_or(Next::Nothing, |(partition, offset)| Next::Begin {
-        topic_id,
-        partition,
-        offset,
-    })
+
+    for (partition, value) in partitions {
+        if let Some(divergence) = divergence(value)
+            && divergence.differs_in(topic_id)
+        {
+            return Next::Begin {
+                topic_id,
+                partition: *partition,
+                offset: divergence.offset,
+            };
+        }
+    }
+    Next::Nothing
 }
 
 /// The divergence in the record of a FAILED partition.
 pub fn divergence(value: &PartitionValue) -> Option<Divergence> {
-    value
-        .divergence
-        .filter(|_| value.state == PartitionState::Failed)
+    if value.state != PartitionState::Failed {
+        return None;
+    }
+    value.divergence
 }
 
 /// True if a failed or waiting partition must start again, because the topic was recreated, or is
@@ -235,12 +247,15 @@ pub fn begins_anew(
     destination_topic_id: TopicId,
     remembered: TopicId,
 ) -> bool {
-    divergence(value).is_some_and(|found| {
-        let about = found.destination_topic_id;
-        let stays = about == destination_topic_id && about == remembered;
-        about != destination_topic_id && !destination_topic_id.is_zero()
-            || stays && !found.differs_in(about)
-    })
+    let Some(divergence) = divergence(value) else {
+        return false;
+    };
+
+    let failed_id = divergence.destination_topic_id;
+    let is_recreated = failed_id != destination_topic_id && !destination_topic_id.is_zero();
+    let is_same_topic = failed_id == destination_topic_id && failed_id == remembered;
+    let has_only_waited = !divergence.differs_in(failed_id);
+    is_recreated || (is_same_topic && has_only_waited)
 }
 
 #[cfg(test)]

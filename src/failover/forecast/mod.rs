@@ -19,7 +19,7 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::forecast::{
-    Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail,
+    Batch, Count, Forecast, Loss, Repeat, StopTime, Tail, UncommittedTransaction,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -317,7 +317,10 @@ impl Forecaster {
     }
 
     /// Requests the open transactions from the source's leader, without their records.
-    async fn open_transactions(&self, partition: &TopicPartition) -> Option<Vec<Open>> {
+    async fn open_transactions(
+        &self,
+        partition: &TopicPartition,
+    ) -> Option<Vec<UncommittedTransaction>> {
         let source = &self.lister.context.source;
         let (leader, _) = source.leader(partition)?;
         let connection = source.broker(leader, Lane::Control).await.ok()?;
@@ -329,7 +332,7 @@ impl Forecaster {
             .ok()?
             .into_iter()
             .filter(|producer| producer.current_txn_start_offset >= 0)
-            .map(|producer| Open {
+            .map(|producer| UncommittedTransaction {
                 producer_id: producer.producer_id,
                 start_offset: producer.current_txn_start_offset,
                 records: None,

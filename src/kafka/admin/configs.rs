@@ -13,7 +13,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::topics::configs::acts_otherwise;
-use truemirror_domain::topics::desired::{SourceConfigs, Values, Wanted};
+use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
 
@@ -203,7 +203,7 @@ pub async fn describe_broker_configs(
 /// If the request as a whole has no response.
 pub async fn alter_topic_configs<'t>(
     connection: &Connection,
-    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
+    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [ConfigChange])>,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
     alter_configs(connection, TOPIC, topics, false, timeout).await
@@ -212,7 +212,7 @@ pub async fn alter_topic_configs<'t>(
 pub(crate) async fn alter_configs<'r>(
     connection: &Connection,
     resource_type: i8,
-    resources: impl IntoIterator<Item = (&'r Arc<str>, &'r [Wanted])>,
+    resources: impl IntoIterator<Item = (&'r Arc<str>, &'r [ConfigChange])>,
     validate_only: bool,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
@@ -249,7 +249,7 @@ pub(crate) async fn alter_configs<'r>(
 pub async fn incremental_alter_configs(
     connection: &Connection,
     topic: &Arc<str>,
-    changes: &[Wanted],
+    changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<(), AdminError> {
     alter_one(connection, topic, changes, false, timeout).await
@@ -259,7 +259,7 @@ pub async fn incremental_alter_configs(
 pub async fn validate_topic_configs(
     connection: &Connection,
     topic: &Arc<str>,
-    changes: &[Wanted],
+    changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<(), AdminError> {
     alter_one(connection, topic, changes, true, timeout).await
@@ -268,7 +268,7 @@ pub async fn validate_topic_configs(
 async fn alter_one(
     connection: &Connection,
     topic: &Arc<str>,
-    changes: &[Wanted],
+    changes: &[ConfigChange],
     validate_only: bool,
     timeout: Duration,
 ) -> Result<(), AdminError> {

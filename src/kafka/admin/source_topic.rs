@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use truemirror_domain::topics::cleaning::undo_filling;
-use truemirror_domain::topics::desired::{SourceConfigs, Values, Wanted, held_configs};
+use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values, held_configs};
 
 use crate::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs};
 
@@ -20,7 +20,7 @@ pub struct SourceTopic {
 impl SourceTopic {
     /// `restored` has the owner's values of the configs that a mirror into the source cluster
     /// holds.
-    pub fn new(described: Configs, restored: &[Wanted]) -> Self {
+    pub fn new(described: Configs, restored: &[ConfigChange]) -> Self {
         let mut in_force = effective(&described);
         undo_filling(&mut in_force, restored);
 

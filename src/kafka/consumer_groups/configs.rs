@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use kafka_protocol::messages::{DescribeGroupsRequest, ListConfigResourcesRequest};
-use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::{AdminError, ConfigSource, Configs, Refusal, alter_configs, describe, left_out};
@@ -151,7 +151,7 @@ fn own_values(configs: Configs) -> Values {
 pub async fn alter_group_configs(
     connection: &Connection,
     group: &Arc<str>,
-    changes: &[Wanted],
+    changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<Result<(), Refusal>, AdminError> {
     let mut results = alter_configs(connection, GROUP, [(group, changes)], false, timeout).await?;
@@ -169,7 +169,8 @@ pub async fn denied_to_alter(
     timeout: Duration,
 ) -> Result<Vec<Arc<str>>, GroupCallError> {
     let connection = cluster.any(Lane::Control).await?;
-    let unchanged: Vec<(_, &[Wanted])> = groups.iter().map(|group| (group, &[][..])).collect();
+    let unchanged: Vec<(_, &[ConfigChange])> =
+        groups.iter().map(|group| (group, &[][..])).collect();
     let results = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
 
     let denied = results.into_iter().filter(|(_, response)| {

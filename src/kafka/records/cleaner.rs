@@ -14,7 +14,7 @@ use truemirror_domain::partition::ROLL_MS;
 use truemirror_domain::topics::cleaning::{
     KEYS, POLICY, cleaner_fault, compaction_lag_ms, is_in_force, stage_configs,
 };
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::{BatchHeader, BrokerId, TopicId, TopicPartition};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::error_code::ErrorCode;
@@ -107,7 +107,7 @@ pub async fn obstacle(
     }
 
     for stage in [FillStage::Filling, FillStage::Closing, FillStage::Cleaning] {
-        let changes: Vec<Wanted> = stage_configs(stage)
+        let changes: Vec<ConfigChange> = stage_configs(stage)
             .iter()
             .map(|(key, value)| ((*key).into(), Some((*value).into())))
             .collect();

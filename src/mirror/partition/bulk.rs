@@ -8,7 +8,7 @@ use truemirror_domain::partition::{
 };
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 
 use super::{Entry, Partition};
 use crate::context::Context;
@@ -126,7 +126,8 @@ impl Partition {
         let end_of_leading_holes = hole_ends
             .last()
             .unwrap_or_else(|| machine.acknowledged_end());
-        let topic_identity = sight(self.destination_topic_id, Some(current_topic_id), 0);
+        let topic_identity =
+            compare_topic_ids(self.destination_topic_id, Some(current_topic_id), 0);
 
         let inputs = BulkInputs {
             now: Instant::now(),

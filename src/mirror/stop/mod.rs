@@ -11,7 +11,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 
@@ -106,8 +106,11 @@ pub(super) fn inputs(
             || source_liveness::is_dead(cx),
         high_watermark,
         may_decide: cx.ownership.holds(name) && (!has_fillers || partition.bulk().may_fence()),
-        is_same_topic: sight(partition.destination_topic_id(), Some(current_topic_id), 0)
-            == TopicIdentity::Same,
+        is_same_topic: compare_topic_ids(
+            partition.destination_topic_id(),
+            Some(current_topic_id),
+            0,
+        ) == TopicIdentity::Same,
         may_write: partition.recorded().is_settled_at(PartitionState::Stopping)
             && partition.fill_stage() == FillStage::None
             && !stop_waits,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::cleaning::is_reserved;
-use truemirror_domain::topics::configs::{Own, differences, to_be_held};
+use truemirror_domain::topics::configs::{OwnValues, differences, to_be_held};
 use truemirror_domain::topics::desired::{
-    HeldRule, SourceConfigs, Step, Values, held_configs, is_copied, next_step, restored_configs,
+    HeldRule, SourceConfigs, TopicAction, Values, held_configs, is_copied, next_step,
+    restored_configs,
 };
 
 use super::rows::{Action, Row};
@@ -99,7 +100,7 @@ fn topic_rows(
             known,
         } => {
             let mut rows = Vec::new();
-            if let Step::Grow { to } = next_step(topic.partitions, Some(*partitions)) {
+            if let TopicAction::Grow { to } = next_step(topic.partitions, Some(*partitions)) {
                 let row = Row::new(mirror, "partitions", name, Action::Widen);
                 rows.push(row.from(partitions.to_string()).to(to.to_string()));
             }
@@ -149,7 +150,7 @@ pub(super) fn created<'c>(
     [topic].into_iter().chain(configs).collect()
 }
 
-fn shown(own: &Values) -> Own {
+fn shown(own: &Values) -> OwnValues {
     own.iter()
         .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
         .collect()

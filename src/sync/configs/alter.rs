@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::topics::configs::OneByOne;
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_kafka::admin::{Refusal, alter_topic_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
@@ -16,7 +16,7 @@ const TOPICS_AT_ONCE: usize = 200;
 /// The outcome of changes.
 #[derive(Debug, Default)]
 pub(crate) struct Altered {
-    pub(crate) taken: Vec<(Arc<str>, Wanted)>,
+    pub(crate) taken: Vec<(Arc<str>, ConfigChange)>,
     /// Keys that the destination refuses with these values.
     pub(crate) refused: Vec<RefusedChange>,
     /// Topics for which the destination refuses every change, now or for good.
@@ -26,14 +26,14 @@ pub(crate) struct Altered {
 #[derive(Debug)]
 pub(crate) struct RefusedChange {
     pub(crate) topic: Arc<str>,
-    pub(crate) change: Wanted,
+    pub(crate) change: ConfigChange,
     pub(crate) refusal: Refusal,
 }
 
 /// Makes these changes, by topic.
 pub(crate) async fn alter(
     connection: &Connection,
-    changes: &[(Arc<str>, Vec<Wanted>)],
+    changes: &[(Arc<str>, Vec<ConfigChange>)],
     timeout: Duration,
 ) -> Result<Altered, RequestError> {
     let mut altered = Altered::default();
@@ -78,7 +78,7 @@ async fn try_each(
     altered: &mut Altered,
 ) -> Result<(), RequestError> {
     loop {
-        let mut requested: Vec<(usize, Arc<str>, [Wanted; 1])> = Vec::new();
+        let mut requested: Vec<(usize, Arc<str>, [ConfigChange; 1])> = Vec::new();
         for (position, (topic, tries)) in suspects.iter_mut().enumerate() {
             if let Some(change) = tries.next_change() {
                 requested.push((position, Arc::clone(topic), [change]));

@@ -29,10 +29,10 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
-    Ledger, Own, differences, in_words, is_to_be_held_anew, renewed,
+    Ledger, OwnValues, differences, in_words, is_to_be_held_anew, renewed,
 };
 use truemirror_domain::topics::desired::{
-    Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
+    ConfigChange, Hold, TopicGate, TopicSet, Values, held_configs, is_copied, tombstones_kept,
 };
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::source_topic::SourceTopic;
@@ -179,16 +179,16 @@ struct HeldTopic {
     topic_ids: BySide<TopicId>,
     hold: Hold,
     /// The configs to restore at STOPPED.
-    restored: Vec<Wanted>,
+    restored: Vec<ConfigChange>,
 }
 
 /// The changes that one round must make.
 #[derive(Debug, Default)]
 struct DueChanges {
     /// By topic: the configs to set or remove at the destination.
-    changes: Vec<(Arc<str>, Vec<Wanted>)>,
+    changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
     /// By topic: new values to restore at STOPPED.
-    renewed: Vec<(Arc<str>, Vec<Wanted>)>,
+    renewed: Vec<(Arc<str>, Vec<ConfigChange>)>,
     /// The topics that must be held with other values.
     held_anew: Vec<Arc<str>>,
     /// The first error that an operator should read.
@@ -546,7 +546,7 @@ impl ConfigCopy {
     /// Makes these changes, for topics that are still mirrored.
     async fn change(
         &mut self,
-        mut changes: Vec<(Arc<str>, Vec<Wanted>)>,
+        mut changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
     ) -> Result<Option<String>, String> {
         let mirror = Arc::clone(&self.context.mirror);
         let connection = self.context.destination.any(Lane::Control).await;
@@ -607,7 +607,7 @@ impl ConfigCopy {
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    fn log_refused(&self, topic: &str, change: &Wanted, reason: &str) {
+    fn log_refused(&self, topic: &str, change: &ConfigChange, reason: &str) {
         if self.is_last {
             return;
         }
@@ -658,7 +658,7 @@ fn shortened(refused: &[String]) -> String {
 }
 
 /// The configs that are set for the topic itself.
-fn own_configs(configs: &Configs) -> Own {
+fn own_configs(configs: &Configs) -> OwnValues {
     configs
         .iter()
         .filter(|(_, entry)| entry.source == ConfigSource::TOPIC)

@@ -14,7 +14,7 @@ use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::configs::in_words;
-use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_kafka::admin::{Refusal, passes};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
@@ -192,7 +192,7 @@ impl GroupConfigCopy {
 
     /// `contested` has the changes that another mirror would undo. A config that only stays for
     /// another mirror is no conflict.
-    fn log_conflict(&mut self, group: &Arc<str>, contested: &[Wanted]) {
+    fn log_conflict(&mut self, group: &Arc<str>, contested: &[ConfigChange]) {
         let Some((key, _)) = contested.iter().find(|(_, value)| value.is_some()) else {
             self.logged_conflicts.remove(group);
             return;
@@ -251,7 +251,11 @@ impl GroupConfigCopy {
 
     /// Returns true if the destination has taken all changes. A refused value does not keep the
     /// other values from being set.
-    async fn alter(&mut self, group: &Arc<str>, changes: &[Wanted]) -> Result<bool, RoundError> {
+    async fn alter(
+        &mut self,
+        group: &Arc<str>,
+        changes: &[ConfigChange],
+    ) -> Result<bool, RoundError> {
         if changes.is_empty() {
             return Ok(true);
         }
@@ -282,7 +286,7 @@ impl GroupConfigCopy {
     async fn send(
         &self,
         group: &Arc<str>,
-        changes: &[Wanted],
+        changes: &[ConfigChange],
     ) -> Result<Result<(), Refusal>, RoundError> {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(RoundError::unreached)?;

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
 
 /// True if `metadata` is the topic that is mirrored under the id `mirrored`.
 pub fn is_same(mirrored: TopicId, metadata: &TopicMetadata) -> bool {
-    metadata.error.is_none() && sight(mirrored, Some(metadata.topic_id), 0) == TopicIdentity::Same
+    metadata.error.is_none()
+        && compare_topic_ids(mirrored, Some(metadata.topic_id), 0) == TopicIdentity::Same
 }
 
 /// The ids of the original and of the copy.

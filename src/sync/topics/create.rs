@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{
-    HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
+    HeldRule, Policy, TopicAction, Values, creation, held_configs, next_step, restored_configs,
 };
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::{
@@ -30,15 +30,17 @@ pub(super) async fn prepare(
     context: &Context,
     topic: &Arc<str>,
     partitions: i32,
-    step: Step,
+    step: TopicAction,
     source_topic_id: TopicId,
     was_refused: bool,
 ) -> Result<Ready, StepError> {
     match step {
-        Step::Create => create(context, topic, partitions, source_topic_id, was_refused).await?,
-        Step::Grow { to } => grow(context, topic, to).await?,
-        Step::Nothing => {}
-        Step::Refuse { reason } => {
+        TopicAction::Create => {
+            create(context, topic, partitions, source_topic_id, was_refused).await?
+        }
+        TopicAction::Grow { to } => grow(context, topic, to).await?,
+        TopicAction::Nothing => {}
+        TopicAction::Refuse { reason } => {
             return Err(StepError::Refused(Reason::new(
                 Code::TooManyPartitions,
                 reason,
@@ -49,15 +51,15 @@ pub(super) async fn prepare(
     let copy = wait_for_leaders(context, topic, partitions).await?;
     // Somebody else may have created the topic meanwhile, with another number of partitions.
     match next_step(partitions, Some(count(&copy))) {
-        Step::Nothing => Ok(Ready {
+        TopicAction::Nothing => Ok(Ready {
             destination_topic_id: copy.topic_id,
             partitions,
         }),
-        Step::Refuse { reason } => Err(StepError::Refused(Reason::new(
+        TopicAction::Refuse { reason } => Err(StepError::Refused(Reason::new(
             Code::TooManyPartitions,
             reason,
         ))),
-        Step::Create | Step::Grow { .. } => Err(StepError::Waiting(
+        TopicAction::Create | TopicAction::Grow { .. } => Err(StepError::Waiting(
             "the destination has not added all partitions yet".into(),
         )),
     }

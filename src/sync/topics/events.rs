@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use truemirror_coordinator::TurnError;
 use truemirror_domain::side::BySide;
-use truemirror_domain::topics::desired::{Hold, Step};
+use truemirror_domain::topics::desired::{Hold, TopicAction};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
 
@@ -65,7 +65,7 @@ pub(super) enum ListingError {
 /// A step for one topic.
 pub(super) enum Work {
     /// Creates or widens the copy, so that it has the source's number of `partitions`.
-    Prepare { partitions: i32, step: Step },
+    Prepare { partitions: i32, step: TopicAction },
     /// Sets the configs under which the copy takes the source's records unchanged.
     Hold,
     /// Gives a stopped topic to its clients.

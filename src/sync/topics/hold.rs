@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::desired::{
-    Hold, Wanted, held_configs, max_message_bytes, restored_configs, tombstones_kept,
+    ConfigChange, Hold, held_configs, max_message_bytes, restored_configs, tombstones_kept,
 };
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::source_topic::SourceTopic;
@@ -314,7 +314,7 @@ async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
-    recorded: &[Wanted],
+    recorded: &[ConfigChange],
 ) -> Result<Result<usize, String>, StepError> {
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     loop {
@@ -331,7 +331,7 @@ async fn leaders_hold(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
-    recorded: &[Wanted],
+    recorded: &[ConfigChange],
 ) -> Result<Result<usize, String>, StepError> {
     let listed = context.destination.leaders();
     let partitions = listed.topics.get(topic).map(|topic| &topic.partitions);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::desired::{Values, Wanted, held_configs, is_copied};
+use truemirror_domain::topics::desired::{ConfigChange, Values, held_configs, is_copied};
 use truemirror_kafka::admin::{NewTopic, creatable_topic, topic_configs};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
@@ -58,7 +58,7 @@ pub(super) async fn record(
 }
 
 /// The configs of the deleted topic in its record.
-pub(super) fn recorded(context: &Context, restored: &[Wanted]) -> Values {
+pub(super) fn recorded(context: &Context, restored: &[ConfigChange]) -> Values {
     let kept = restored.iter().filter(|(key, _)| is_kept(context, key));
     kept.filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect()

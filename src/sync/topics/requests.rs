@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
 };
@@ -29,7 +29,7 @@ pub(super) struct Requests {
     configs: Names<ByTopic<Result<Configs, Refusal>>>,
     ends: Names<ByTopic<Ends>>,
     creations: Batches<NewTopic, Outcomes>,
-    changes: Batches<(Arc<str>, Vec<Wanted>), Outcomes>,
+    changes: Batches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
     catch_ups: Batches<(), ()>,
 }
 
@@ -109,12 +109,12 @@ impl Requests {
         &self,
         connection: &Connection,
         topic: &Arc<str>,
-        changes: Vec<Wanted>,
+        changes: Vec<ConfigChange>,
         timeout: Duration,
     ) -> Result<(), AdminError> {
         let broker = connection.clone();
         let records = changes.len();
-        let send = async move |topics: Vec<(Arc<str>, Vec<Wanted>)>| {
+        let send = async move |topics: Vec<(Arc<str>, Vec<ConfigChange>)>| {
             let topics: Vec<_> = topics
                 .iter()
                 .map(|(topic, changes)| (topic, &**changes))

@@ -10,7 +10,7 @@ use tracing::info;
 use truemirror_domain::shard::EpochChange;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::{in_words, still_to_be_restored};
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::{AdminError, effective};
 use truemirror_kafka::cluster::tools::quoted;
@@ -165,7 +165,7 @@ async fn is_still_there(
 async fn restore_configs(
     context: &Context,
     topic: &Arc<str>,
-    configs: &mut Vec<Wanted>,
+    configs: &mut Vec<ConfigChange>,
 ) -> Result<(), StepError> {
     if configs.is_empty() {
         return Ok(());
@@ -174,7 +174,7 @@ async fn restore_configs(
     let connection = context.destination.any(Lane::Control).await?;
     let changes = [(Arc::clone(topic), configs.clone())];
     let altered = alter(&connection, &changes, context.request_timeout).await?;
-    let is_taken = |config: &Wanted| altered.taken.iter().any(|(_, taken)| taken == config);
+    let is_taken = |config: &ConfigChange| altered.taken.iter().any(|(_, taken)| taken == config);
     configs.retain(|config| !is_taken(config));
 
     if let Some((_, refusal)) = altered.failed.into_iter().next() {

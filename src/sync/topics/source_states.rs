@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Metadata;
@@ -96,7 +96,7 @@ impl SourceStates {
         name: &Arc<str>,
         ids: BySide<TopicId>,
         partitions: i32,
-    ) -> Vec<Shared> {
+    ) -> Vec<CommonRecords> {
         let destination_id = context.destination.cluster_id();
         let earlier = Earlier {
             mirror: &context.mirror,

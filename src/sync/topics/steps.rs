@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
@@ -142,7 +142,7 @@ pub(super) fn start(
     topic: Arc<str>,
     work: Work,
     entry: Option<&TopicEntry>,
-    history: Vec<Shared>,
+    history: Vec<CommonRecords>,
 ) -> BoxFuture<'static, Event> {
     let ids = entry.map(ids_of).unwrap_or_default();
     let known_partitions = entry.map_or(0, |entry| entry.partitions);

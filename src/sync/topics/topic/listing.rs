@@ -7,12 +7,12 @@ use tracing::debug;
 use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
-    Step, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, sight,
+    TopicAction, TopicGate, TopicIdentity, belongs_to_its_owner, compare_topic_ids, next_step,
 };
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
@@ -39,7 +39,7 @@ impl Topic {
         &mut self,
         context: &Context,
         original: &TopicMetadata,
-        history: Vec<Shared>,
+        history: Vec<CommonRecords>,
         effects: &mut Effects,
     ) -> bool {
         if !self.ready {
@@ -107,7 +107,7 @@ impl Topic {
         if self.failed_for_good() {
             return Identity::Other;
         }
-        let identity = sight(known, Some(original.topic_id), 0);
+        let identity = compare_topic_ids(known, Some(original.topic_id), 0);
         if let TopicIdentity::Recreated { known, found } = identity {
             if !self.is_untouched(context) {
                 self.fail_if_wanted(context, &recreated(Side::Source, known, found), true);
@@ -132,7 +132,7 @@ impl Topic {
             .record(&self.name)
             .map(|record| record.destination_topic_id);
         let listed = copy.map(|copy| copy.topic_id);
-        let identity = sight(
+        let identity = compare_topic_ids(
             self.entry.destination_topic_id,
             listed,
             self.missed_at_destination,
@@ -272,10 +272,10 @@ impl Topic {
         let led_copy = copy.filter(|copy| is_led(copy));
 
         match (step, led_copy) {
-            (Step::Refuse { reason }, _) => {
+            (TopicAction::Refuse { reason }, _) => {
                 self.put_off(context, &Reason::new(Code::TooManyPartitions, reason))
             }
-            (Step::Nothing, led) if self.ready => {
+            (TopicAction::Nothing, led) if self.ready => {
                 // The mirror's coordinator or an operator may have added partitions.
                 if led.is_some() {
                     self.entry.partitions = partitions;
@@ -291,15 +291,17 @@ impl Topic {
                     self.queue(Work::Hold, effects);
                 }
             }
-            (Step::Nothing, Some(copy)) => self.prepared(ready(copy, partitions), effects),
+            (TopicAction::Nothing, Some(copy)) => self.prepared(ready(copy, partitions), effects),
             // The topic is stopped. If somebody has deleted it, it must not be created again.
-            (Step::Create | Step::Grow { .. }, led) if desired == DesiredState::Stopped => {
+            (TopicAction::Create | TopicAction::Grow { .. }, led)
+                if desired == DesiredState::Stopped =>
+            {
                 if let Some(copy) = led {
                     self.prepared(ready(copy, count(copy)), effects);
                 }
             }
             // The mirror's coordinator does this step. A later round sees the result.
-            (Step::Create | Step::Grow { .. }, _) if !context.coordinates() => {
+            (TopicAction::Create | TopicAction::Grow { .. }, _) if !context.coordinates() => {
                 effects.push(Effect::Retry)
             }
             (step, _) => self.queue(Work::Prepare { partitions, step }, effects),
@@ -334,7 +336,7 @@ impl Topic {
                 )
             });
 
-        let identity = sight(self.entry.source_topic_id, None, self.missed_at_source);
+        let identity = compare_topic_ids(self.entry.source_topic_id, None, self.missed_at_source);
         self.missed_at_source = self.missed_at_source.saturating_add(1);
         if self.failed_for_good() || is_stopped {
             return;
