@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::failback::direction::Phase;
-use truemirror_domain::failback::planner::{Act, Reason as PlanReason};
+use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failback::snapshot::Direction as Side;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
@@ -72,20 +72,20 @@ impl Direction<'_> {
                     }
 
                     let cause = match topic.act {
-                        Act::Copy | Act::Claim | Act::Wait(PlanReason::OldView) => {
+                        Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => {
                             used.insert(Arc::clone(name));
                             continue;
                         }
                         // A topic that may belong to the source must not pass for ready.
-                        Act::Wait(PlanReason::PairUnread | PlanReason::LogUnread) => {
+                        Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) => {
                             let is_open =
                                 topic.direction == Side::Open && topic.phase == Phase::New;
                             used.extend(is_open.then(|| Arc::clone(name)));
                             continue;
                         }
-                        Act::Wait(PlanReason::Undecided) if self.leads() => Cause::Undecided,
-                        Act::Wait(PlanReason::Deleted) => Cause::OnlyCopy,
-                        Act::Wait(PlanReason::OnlyAtStandby) => Cause::OnlyAtStandby,
+                        Act::Wait(WaitCause::Undecided) if self.leads() => Cause::Undecided,
+                        Act::Wait(WaitCause::Deleted) => Cause::OnlyCopy,
+                        Act::Wait(WaitCause::OnlyAtStandby) => Cause::OnlyAtStandby,
                         Act::Release | Act::Wait(_) => continue,
                     };
 
@@ -313,7 +313,7 @@ impl Direction<'_> {
                 let reason = self.pairing.map(|pairing| {
                     pairing
                         .names
-                        .reason(PlanReason::Undecided, &in_command(topics))
+                        .reason(WaitCause::Undecided, &in_command(topics))
                 });
                 (
                     Obstacle,

@@ -16,7 +16,7 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest, is_for_all,
+    MirrorTopicResult, StopMirrorTopicsRequest, TopicRemark, is_for_all,
 };
 
 use super::call_error::{CallError, topic_result};
@@ -273,7 +273,7 @@ fn stop_results(
 
         let mut result = topic_result(name, outcome);
         if raises {
-            result.error_message = Some(RAISES_EPOCHS.into());
+            result.set_remark(TopicRemark::RaisesEpochs);
         }
         results.push(result);
     }

@@ -3,8 +3,7 @@
 use std::fmt::Display;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::reason_text;
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicPartition;
+use truemirror_wire::reason_text;
 
 /// Refuses a topic that the mirror does not copy.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
@@ -22,7 +23,8 @@ pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event>
         DesiredState::Stopped => (Code::TopicStopped, "was stopped by another command"),
         DesiredState::Mirroring => (Code::AwaitsRepair, "is being recreated or truncated"),
     };
-    Err(Event::Obstacle(code.with(format!("topic {topic} {state}"))))
+    let reason = Reason::new(code, format!("topic {topic} {state}"));
+    Err(Event::Obstacle(reason_text::encode(&reason)))
 }
 
 /// The state of a partition that does not hold up a switch by itself.

@@ -49,8 +49,6 @@ impl TopicRemark {
     }
 }
 
-pub const RAISES_EPOCHS: &str = TopicRemark::RaisesEpochs.sentence();
-
 impl MirrorTopicResult {
     #[doc(hidden)]
     pub fn remark(&self) -> Option<TopicRemark> {
