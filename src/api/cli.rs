@@ -14,7 +14,9 @@ pub mod check {
 }
 
 pub mod drill {
-    pub use truemirror_cli::drill::{DrillArgs, DrillError, DrillReport, Loss, drill};
+    pub use truemirror_cli::drill::{DrillArgs, DrillError, DrillReport, Loss};
+
+    pub use crate::legacy::cli::configured::drill;
 }
 
 pub mod exit {
@@ -32,14 +34,12 @@ pub mod mirrors {
 }
 
 pub mod operate {
-    pub use truemirror_cli::operate::{
-        LimitArgs, OperateError, RemovalFlags, ServerArgs, TopicArgs,
-    };
+    pub use truemirror_cli::operate::{LimitArgs, OperateError, RemovalFlags, TopicArgs};
 
     pub use crate::legacy::cli::operate::{
-        ChangeArgs, DeleteArgs, DescribeArgs, ListArgs, MirrorArgs, StartArgs, StopArgs,
-        SwitchArgs, delete, describe, list, pause, recover, recover_with, resume, resume_with,
-        start, start_with, stop, switch,
+        ChangeArgs, DeleteArgs, DescribeArgs, ListArgs, MirrorArgs, ServerArgs, StartArgs,
+        StopArgs, SwitchArgs, delete, describe, list, pause, recover, recover_with, resume,
+        resume_with, start, start_with, stop, switch,
     };
 }
 
@@ -50,7 +50,9 @@ pub mod plan {
 }
 
 pub mod reverse {
-    pub use truemirror_setup::reverse::{ReverseArgs, ReverseError, reverse};
+    pub use truemirror_setup::reverse::{ReverseArgs, ReverseError};
+
+    pub use crate::legacy::cli::configured::reverse;
 }
 
 pub mod stdin {
@@ -60,7 +62,9 @@ pub mod stdin {
 }
 
 pub mod strimzi {
-    pub use truemirror_setup::strimzi::{StrimziArgs, StrimziError, strimzi};
+    pub use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
+
+    pub use crate::legacy::cli::configured::strimzi;
 }
 
 pub mod typed {
@@ -74,5 +78,7 @@ pub mod user {
 }
 
 pub mod verify {
-    pub use truemirror_cli::verify::{VerifyArgs, VerifyCommandError, run};
+    pub use truemirror_cli::verify::{VerifyArgs, VerifyCommandError};
+
+    pub use crate::legacy::cli::configured::verify as run;
 }

@@ -1,11 +1,16 @@
 //! The configuration file: every key, every default, every check, all faults at once.
 
 pub use truemirror_config::{
-    Acks, AclFilter, Append, AwsLogin, Changes, ClientTls, CloudProvider, Config, ConfigError,
-    ConfigErrors, Connection, Destination, Fetch, Fill, Group, Groups, HostPortError, Http,
-    Identity, Limits, Listener, Log, LogFormat, Login, Mirror, NameFilter, NamePatterns, Oauth,
-    OauthClient, OnUnselected, Policy, Quotas, Sasl, SecretSource, Security, ServerTls, Source,
-    State, Takeover, TokenOrigin, Topics, Verify,
+    Acks, Append, Changes, ConfigError, ConfigErrors, Connection, Fetch, Group, HostPortError,
+    Limits, Log, LogFormat, OnUnselected, Quotas, State, Verify,
 };
 
+pub use crate::legacy::config::filters::{AclFilter, NameFilter, NamePatterns};
+pub use crate::legacy::config::security::{
+    AwsLogin, ClientTls, CloudProvider, Identity, Login, Oauth, OauthClient, Sasl, SecretSource,
+    Security, ServerTls, TokenOrigin,
+};
+pub use crate::legacy::config::tables::{
+    Config, Destination, Fill, Groups, Http, Listener, Mirror, Policy, Source, Takeover, Topics,
+};
 pub use crate::legacy::renamed::{Fault, HostPort};

@@ -1,9 +1,8 @@
 //! The HTTP endpoint for people and Prometheus.
 
 pub use truemirror_http::{
-    Access, BearerToken, MetricsRefresh, PeerResponse, PeersSource, Readiness, ReadinessSource,
-    Sources, StatusSource,
+    MetricsRefresh, PeerResponse, PeersSource, Readiness, ReadinessSource, StatusSource,
 };
 
+pub use crate::legacy::http::{Access, BearerToken, Sources, serve};
 pub use crate::legacy::renamed::PeerAnswer;
-pub use crate::legacy::tasks::serve_http as serve;

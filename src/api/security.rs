@@ -2,8 +2,8 @@
 
 pub use truemirror_security::{
     CertificateCallback, CertificateFacts, ConnectionLimit, ConnectionLimitError, ConnectionPermit,
-    FileError, Role, Roles, Secret, SecretError, TlsClient, TlsError, TlsServer, User, Users,
-    UsersError, Watched, read_secret,
+    FileError, Role, Roles, Secret, SecretError, TlsError, User, Users, UsersError, Watched,
 };
 
 pub use crate::legacy::renamed::{FileFault, NoPlace, Place, Places, TlsFault, Told};
+pub use crate::legacy::security::{TlsClient, TlsServer, read_secret};

@@ -1,6 +1,7 @@
 //! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279.
 
-pub use truemirror_server::{
-    ConfiguredMirror, Forecasts, ListenerOptions, ListenerSecurity, MembersSource, MirrorService,
-    MirrorsSource, Service, StatusSource, serve,
+pub use truemirror_server::{Forecasts, ListenerOptions, MembersSource, Service, StatusSource};
+
+pub use crate::legacy::listener::{
+    ConfiguredMirror, ListenerSecurity, MirrorService, MirrorsSource, serve,
 };

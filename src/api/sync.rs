@@ -6,7 +6,7 @@ pub mod acls {
 }
 
 pub mod configs {
-    pub use truemirror_sync::configs::run;
+    pub use crate::legacy::tasks::run_configs as run;
 }
 
 pub mod context {
@@ -14,7 +14,7 @@ pub mod context {
 }
 
 pub mod forecast {
-    pub use truemirror_failover::forecast::Forecaster;
+    pub use crate::legacy::tasks::Forecaster;
 }
 
 pub mod groups {
@@ -36,7 +36,7 @@ pub mod read_only {
 }
 
 pub mod topics {
-    pub use truemirror_sync::topics::{TopicsError, TopicsOptions};
+    pub use truemirror_sync::topics::TopicsError;
 
-    pub use crate::legacy::tasks::run_topics as run;
+    pub use crate::legacy::tasks::{TopicsOptions, run_topics as run};
 }

@@ -22,7 +22,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
-use truemirror_config::{Config, Connection, FullConfig, Http, Listener, Security};
+use truemirror_config::{Config, Connection, Http, Listener, Security};
 use truemirror_coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
 use truemirror_domain::assign::offers::Offer;
 use truemirror_domain::side::Side;
@@ -150,7 +150,7 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(4);
 /// # Errors
 /// [`AppError`]: the daemon could not start, or did not end in order.
 #[truemirror_host::boxed]
-pub async fn run(config: FullConfig, path: PathBuf) -> Result<(), AppError> {
+pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     let mut signals = Signals::new().map_err(AppError::Signals)?;
     let hangup = signal(SignalKind::hangup()).map_err(AppError::Signals)?;
     let metrics = Metrics::new(env!("CARGO_PKG_VERSION"))?;
@@ -172,26 +172,26 @@ pub async fn run(config: FullConfig, path: PathBuf) -> Result<(), AppError> {
     } = Daemon::start(&config, &metrics).await?;
     let reload = Reload {
         path,
+        site: config.site.clone(),
         hangup,
         metrics: metrics.clone(),
         configs,
     };
     parts.spawn(reload.run(stop.clone()).map(Ok));
+    let inspected = view.clone();
+    let verdicts = move || Sources::readiness(&inspected, Depth::Lag.request(None, PAGE_PATIENCE));
     let sources = http::Sources {
         peers: view.peers(to_peers),
         refresh: view.refresh(&metrics),
         metrics,
         readiness: view.readiness(),
         status,
-    };
-    let access = http_access(&config.http, &sources.metrics)?;
-    let http_stop = CancellationToken::new();
-    let verdicts = move || Sources::readiness(&view, Depth::Lag.request(None, PAGE_PATIENCE));
-    let added = http::AddedSources {
         state_error: Some(state_error),
         verdicts: Some(Arc::new(verdicts)),
     };
-    parts.spawn(http::serve(listener, sources, added, access, http_stop.clone()).map(Ok));
+    let access = http_access(&config.http, &sources.metrics)?;
+    let http_stop = CancellationToken::new();
+    parts.spawn(http::serve(listener, sources, access, http_stop.clone()).map(Ok));
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
@@ -232,7 +232,7 @@ pub struct Daemon {
     pub parts: JoinSet<Result<(), AppError>>,
     stop: CancellationToken,
     /// Takes reloaded configurations.
-    pub configs: mpsc::Sender<FullConfig>,
+    pub configs: mpsc::Sender<Config>,
     view: View,
     status: http::StatusSource,
     state_error: watch::Receiver<Option<String>>,
@@ -241,7 +241,7 @@ pub struct Daemon {
 
 impl Daemon {
     #[truemirror_host::boxed]
-    pub async fn start(config: &FullConfig, metrics: &Metrics) -> Result<Self, AppError> {
+    pub async fn start(config: &Config, metrics: &Metrics) -> Result<Self, AppError> {
         let addr = config.listener.bind;
         let peers = host::Listener::bind(addr)
             .await
@@ -308,7 +308,7 @@ impl Daemon {
         let probes = Probes {
             view: view.clone(),
             peers: Peers::new(context.to_peers.clone()),
-            guest: config
+            takeover_broker: config
                 .destination
                 .takeover
                 .as_ref()
@@ -491,7 +491,7 @@ fn member(one: &Identity) -> MirrorMember {
 }
 
 /// The identity of this process in the group.
-fn identity(config: &FullConfig, listener: &host::Listener) -> Identity {
+fn identity(config: &Config, listener: &host::Listener) -> Identity {
     let host_name = || {
         let name = rustix::system::uname();
         name.nodename().to_string_lossy().into_owned()

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use truemirror_config::{
-    Changes, FullConfig, NameFilter, {self as config},
+    Changes, Config, TopicFilter, {self as config},
 };
 use truemirror_coordinator::{Handle, MirrorWork, Pairing, TopicSelector, Upstream};
 use truemirror_domain::address::Address;
@@ -74,11 +74,11 @@ pub(super) struct Mirrors {
     shared: Shared,
     /// The active configuration: the mirrors of the last reload, and all other tables from the
     /// start of the process.
-    config: FullConfig,
+    config: Config,
     running: BTreeMap<String, Running>,
     /// Topic filters of earlier configurations of this process. Removing a mirror removes its
     /// filters.
-    earlier: BTreeMap<String, Vec<NameFilter>>,
+    earlier: BTreeMap<String, Vec<TopicFilter>>,
     tasks: JoinSet<(String, Result<(), AppError>)>,
     views: watch::Sender<Arc<[MirrorView]>>,
     work: watch::Sender<Arc<[MirrorWork]>>,
@@ -101,7 +101,7 @@ impl Mirrors {
     /// Starts every mirror of `config`. `compared` has a token for each mirror, which is cancelled
     /// when source and destination are known to be different clusters.
     pub(super) fn start(
-        config: FullConfig,
+        config: Config,
         shared: Shared,
         compared: Vec<CancellationToken>,
     ) -> Result<Self, AppError> {
@@ -135,10 +135,7 @@ impl Mirrors {
 
     /// Runs until the stop, and then until every mirror has ended. Applies new configurations from
     /// `configs`.
-    pub(super) async fn run(
-        mut self,
-        mut configs: mpsc::Receiver<FullConfig>,
-    ) -> Result<(), AppError> {
+    pub(super) async fn run(mut self, mut configs: mpsc::Receiver<Config>) -> Result<(), AppError> {
         let mut membership = self.shared.group.membership();
         loop {
             self.give_up_orphans();
@@ -178,7 +175,7 @@ impl Mirrors {
     }
 
     /// Applies the mirrors of `new`. Unchanged mirrors go on without a restart.
-    async fn apply(&mut self, new: FullConfig) -> Result<(), AppError> {
+    async fn apply(&mut self, new: Config) -> Result<(), AppError> {
         let changes = self.config.changes_to(&new);
         let Changes {
             added,
@@ -310,7 +307,7 @@ impl Mirrors {
         };
         let whose = format!("source of {}", mirror.name);
         let to_source = secured(&mirror.source.security, &whose, connection, metrics)
-            .with_prefix(mirror.topics.filter.prefix());
+            .with_prefix(&mirror.topics.filter.prefix);
         let source = cluster(Side::Source, &mirror.source.bootstrap_servers, &to_source)?;
         let servers = &config.destination.bootstrap_servers;
         let destination = cluster(Side::Destination, servers, to_destination)?;
@@ -437,7 +434,7 @@ impl Mirrors {
             rescue: mirror.policy.rescue,
             prefix_limit: mirror.fill.longest_prefix(),
             state_topic: config.state.topic.as_str().into(),
-            fingerprint: config.fingerprint_of(mirror),
+            fingerprint: mirror.fingerprint(),
             compared: compared.clone(),
             last_round: mirror.groups.sync.then_some(last_round),
             read_only: Arc::clone(&read_only),
@@ -454,7 +451,7 @@ impl Mirrors {
         sync_jobs.extend(
             copied_groups.map(|filter| groups::configs::run(context.clone(), filter, interval)),
         );
-        let is_fenced = config.added_keys(&mirror.name).fence_standby;
+        let is_fenced = mirror.policy.fence_standby;
         sync_jobs.extend(states.pairing(&mirror.name).map(|pairing| {
             standby_fence::run(context.clone(), pairing, Arc::clone(&read_only), is_fenced)
         }));
@@ -468,14 +465,14 @@ impl Mirrors {
             write_fence.run(),
             source_watch::run(context.clone(), selector, upstream.clone()),
         ]);
-        let start = config.added_keys(&mirror.name).start;
+        let start = mirror.topics.start;
         if start != Start::Earliest {
             sync_jobs.push(late_starts::run(context.clone(), start));
         }
-        if !mirror.acls.is_empty() {
+        if !mirror.acls.filter.is_empty() {
             sync_jobs.push(acls::run(
                 context.clone(),
-                mirror.acls.clone(),
+                mirror.acls.filter.clone(),
                 upstream.clone(),
             ));
         }
@@ -515,7 +512,7 @@ impl Mirrors {
             takeover,
             stop: stop.clone(),
         };
-        let copying = mirror::run(parts, config.added_keys(&mirror.name), upstream);
+        let copying = mirror::run(parts, upstream);
         let name = mirror.name.clone();
         let ended = stop.clone();
         self.tasks.spawn(async move {
@@ -566,6 +563,6 @@ async fn all(
     outcome
 }
 
-fn share(config: &FullConfig) -> usize {
+fn share(config: &Config) -> usize {
     config.limits.memory_bytes / config.mirrors.len().max(1)
 }

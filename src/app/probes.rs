@@ -7,7 +7,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt, join_all};
+use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 use truemirror_domain::assign::offers::{Duty, Paths, Target};
@@ -32,9 +34,10 @@ pub(crate) struct Probes {
     /// Not the connections of other requests: a missed deadline closes a connection.
     pub(crate) peers: Peers,
     /// The broker id of takeovers.
-    pub(crate) guest: Option<BrokerId>,
+    pub(crate) takeover_broker: Option<BrokerId>,
 }
 
+/// Yields its target, and true if the path has failed.
 type Probe<'p> = BoxFuture<'p, (Target, bool)>;
 
 fn probe<'p>(target: Target, request: impl Future<Output = Option<()>> + Send + 'p) -> Probe<'p> {
@@ -54,18 +57,20 @@ impl Probes {
         let begun = Instant::now();
         group
             .membership()
-            .wait_for(|now| !now.members.is_empty())
+            .wait_for(|membership| !membership.members.is_empty())
             .await
             .ok();
+
         let mut watch = PathWatch::new(group.paths().borrow().clone());
         loop {
             let next = Instant::now() + INTERVAL;
             let mirrors = self.view.mirrors();
             let before = watch.paths().clone();
             watch.probed(self.probe_all(&mirrors).await);
+
             let duties = mirrors
                 .iter()
-                .map(|one| Duty::Mirror(Arc::clone(&one.configured.name)))
+                .map(|mirror| Duty::Mirror(Arc::clone(&mirror.configured.name)))
                 .chain([Duty::States])
                 .collect();
             watch.decide(
@@ -74,23 +79,22 @@ impl Probes {
                 &group.offers(),
                 begun.elapsed(),
             );
+
             log_changes(&before, watch.paths());
             group.set_paths(watch.paths());
             sleep_until(next).await;
         }
     }
 
-    fn of_brokers<'p>(
+    fn broker_probes<'p>(
         &self,
         cluster: &'p Cluster,
         target: impl Fn(BrokerId) -> Target,
     ) -> Vec<Probe<'p>> {
-        let known = cluster.leaders();
-        let brokers = known
-            .brokers
-            .keys()
-            .copied()
-            .filter(|id| Some(*id) != self.guest);
+        let leaders = cluster.leaders();
+        let brokers = leaders.brokers.keys().copied();
+        let brokers = brokers.filter(|id| Some(*id) != self.takeover_broker);
+
         // No other request of a mirror uses this lane.
         let ping = |id| async move {
             cluster
@@ -102,136 +106,135 @@ impl Probes {
                 .await
                 .ok()
         };
+
         brokers.map(|id| probe(target(id), ping(id))).collect()
     }
 
     /// True for each path that has failed.
     async fn probe_all(&self, mirrors: &[MirrorView]) -> BTreeMap<Target, bool> {
         let others = self.view.others();
+        if others.is_empty() {
+            return BTreeMap::new();
+        }
+        let Some(first) = mirrors.first() else {
+            return BTreeMap::new();
+        };
+
         let request = DescribeClusterMirrorsRequest {
             only_switch: true,
             ..Default::default()
         };
-        let Some(first) = mirrors.first().filter(|_| !others.is_empty()) else {
-            return BTreeMap::new();
-        };
-        let mut probes = self.of_brokers(&first.destination, Target::DestinationBroker);
+        let mut probes = self.broker_probes(&first.destination, Target::DestinationBroker);
         for other in &others {
-            let call = self
-                .peers
-                .call(&other.advertised, &request, INTERVAL)
-                .map(|response| response.ok().map(drop));
+            let call = self.peers.call(&other.advertised, &request, INTERVAL);
+            let call = call.map(|response| response.ok().map(drop));
             probes.push(probe(Target::Listener(Arc::clone(&other.sidecar_id)), call));
         }
-        for MirrorView {
-            lister, configured, ..
-        } in mirrors
-        {
-            probes.extend(self.of_brokers(&lister.context.source, |id| {
-                Target::SourceBroker(Arc::clone(&configured.name), id)
-            }));
+        for mirror in mirrors {
+            let target = |id| Target::SourceBroker(Arc::clone(&mirror.configured.name), id);
+            probes.extend(self.broker_probes(&mirror.lister.context.source, target));
         }
+
         let mut failed: BTreeMap<_, _> = join_all(probes).await.into_iter().collect();
-        for MirrorView {
-            configured,
-            source_contact,
-            ..
-        } in mirrors
-        {
-            let is_broker = |target: &Target| matches!(target, Target::SourceBroker(name, _) if *name == configured.name);
-            let source = Target::Source(Arc::clone(&configured.name));
-            let contact = source_contact.view();
-            let is_silent = failed
-                .iter()
-                .all(|(target, has_failed)| *has_failed || !is_broker(target));
-            // A fetch fails only after the request timeout, and a stop would wait for the source
-            // once more.
-            if is_silent
-                && contact.reachable
-                && contact.since_last_answer > Some(SILENT)
-                && is_broken_for_all(&self.view.group.offers(), &source)
-            {
-                source_contact.failed(&io::Error::other(
-                    "no broker answers the probes of any process",
-                ));
-            }
-            // An old connection outlives a password, so a failed listing counts too.
-            let is_lost = is_silent || contact.error.is_some();
-            failed.retain(|target, _| !(is_lost && is_broker(target)));
-            failed.insert(source, is_lost);
+        for mirror in mirrors {
+            self.judge_source(mirror, &mut failed);
         }
         failed
+    }
+
+    /// Adds the path to the source as a whole. If the source is lost, this path replaces those to
+    /// its brokers.
+    fn judge_source(&self, mirror: &MirrorView, failed: &mut BTreeMap<Target, bool>) {
+        let name = &mirror.configured.name;
+        let is_broker =
+            |target: &Target| matches!(target, Target::SourceBroker(of, _) if of == name);
+        let source = Target::Source(Arc::clone(name));
+        let contact = mirror.source_contact.view();
+        let is_silent = failed
+            .iter()
+            .all(|(target, has_failed)| *has_failed || !is_broker(target));
+
+        // A fetch fails only after the request timeout, and a stop would wait for the source once
+        // more.
+        if is_silent
+            && contact.reachable
+            && contact.since_last_answer > Some(SILENT)
+            && is_broken_for_all(&self.view.group.offers(), &source)
+        {
+            let error = io::Error::other("no broker answers the probes of any process");
+            mirror.source_contact.failed(&error);
+        }
+
+        // An old connection outlives a password, so a failed listing counts too.
+        let is_lost = is_silent || contact.error.is_some();
+        if is_lost {
+            failed.retain(|target, _| !is_broker(target));
+        }
+        failed.insert(source, is_lost);
     }
 
     /// Asks the other processes about a source that does not answer here. A stop must not take this
     /// for the death of the source.
     async fn ask_about_sources(&self) {
+        let group = &self.view.group;
         let mut not_before: BTreeMap<Arc<str>, Instant> = BTreeMap::new();
         loop {
-            self.view
-                .group
+            group
                 .membership()
-                .wait_for(|now| now.members.len() > 1)
+                .wait_for(|membership| membership.members.len() > 1)
                 .await
                 .ok();
             sleep(HEARSAY_INTERVAL).await;
+
             let mirrors = self.view.mirrors();
             let others = self.view.others();
-            for MirrorView {
-                configured,
-                source_contact,
-                ..
-            } in mirrors.iter()
-            {
-                let name = &configured.name;
-                let contact = source_contact.view();
-                let is_stopping = || {
-                    self.view
-                        .states
-                        .model()
-                        .topics(name)
-                        .values()
-                        .any(|one| one.desired == DesiredState::Stopped && one.is_unfinished())
-                };
-                let is_in_doubt = contact.error.is_some()
-                    || (contact
-                        .since_last_answer
-                        .is_none_or(|since| since > HEARSAY_INTERVAL)
-                        && is_stopping());
-                if !is_in_doubt || not_before.get(name) > Some(&Instant::now()) {
+            for mirror in mirrors.iter() {
+                let name = &mirror.configured.name;
+                if !self.is_source_in_doubt(mirror) || not_before.get(name) > Some(&Instant::now())
+                {
                     continue;
                 }
+
                 let request = Depth::Contact.request(Some(name), INTERVAL / 2);
-                let mut asked = futures::stream::FuturesUnordered::new();
-                for other in &others {
-                    asked.push(self.view.ask(&other.advertised, &request));
-                }
+                let mut reports: FuturesUnordered<_> = others
+                    .iter()
+                    .map(|other| self.view.ask(&other.advertised, &request))
+                    .collect();
                 let mut is_alive = false;
-                while !is_alive && let Some(report) = futures::StreamExt::next(&mut asked).await {
-                    is_alive = report.is_some_and(|report| {
-                        report
-                            .mirrors
-                            .first()
-                            .is_some_and(|one| one.source.answers == Some(true))
-                    });
+                while !is_alive && let Some(report) = reports.next().await {
+                    let verdict = report.as_ref().and_then(|report| report.mirrors.first());
+                    is_alive = verdict.is_some_and(|verdict| verdict.source.answers == Some(true));
                 }
+
                 if is_alive {
-                    source_contact.answered_elsewhere();
+                    mirror.source_contact.answered_elsewhere();
                 }
-                if !is_alive
-                    || (self
-                        .view
-                        .group
-                        .paths()
-                        .borrow()
-                        .withdrawn
-                        .contains(&Duty::Mirror(Arc::clone(name)))
-                        && !is_stopping())
-                {
+                if !is_alive || (self.has_withdrawn_from(name) && !self.is_stopping(name)) {
                     not_before.insert(Arc::clone(name), Instant::now() + INTERVAL);
                 }
             }
         }
+    }
+
+    /// True if the source has failed here, or if it is quiet while a stop waits.
+    fn is_source_in_doubt(&self, mirror: &MirrorView) -> bool {
+        let contact = mirror.source_contact.view();
+        let is_quiet = contact
+            .since_last_answer
+            .is_none_or(|since| since > HEARSAY_INTERVAL);
+        contact.error.is_some() || (is_quiet && self.is_stopping(&mirror.configured.name))
+    }
+
+    fn is_stopping(&self, mirror: &Arc<str>) -> bool {
+        let topics = self.view.states.model().topics(mirror);
+        topics
+            .values()
+            .any(|topic| topic.desired == DesiredState::Stopped && topic.is_unfinished())
+    }
+
+    fn has_withdrawn_from(&self, mirror: &Arc<str>) -> bool {
+        let duty = Duty::Mirror(Arc::clone(mirror));
+        self.view.group.paths().borrow().withdrawn.contains(&duty)
     }
 }
 
@@ -243,24 +246,27 @@ fn log_changes(before: &Paths, now: &Paths) {
             Target::DestinationBroker(id) => format!("destination broker {id}"),
             Target::Listener(id) => format!("the listener of process {id}"),
         };
-        match now.broken.contains(target) {
-            true => warn!(
+        if now.broken.contains(target) {
+            warn!(
                 "this process cannot reach {end}: work moves if another process has better paths"
-            ),
-            false => info!("this process no longer reports a broken path to {end}"),
+            );
+        } else {
+            info!("this process no longer reports a broken path to {end}");
         }
     }
+
     for duty in before.withdrawn.symmetric_difference(&now.withdrawn) {
         let work = match duty {
             Duty::States => "the state partitions".to_owned(),
             Duty::Mirror(mirror) => format!("mirror {mirror}"),
         };
-        match now.withdrawn.contains(duty) {
-            true => warn!(
+        if now.withdrawn.contains(duty) {
+            warn!(
                 "this process leaves {work} to processes with better paths; truemirror status \
                  names the broken path"
-            ),
-            false => info!("this process takes its share of {work} again"),
+            );
+        } else {
+            info!("this process takes its share of {work} again");
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
-use truemirror_config::{ConfigErrors, FullConfig};
+use truemirror_config::{Config, ConfigErrors};
 use truemirror_metrics::Metrics;
 
 use super::wall_clock_ms;
@@ -30,9 +30,11 @@ struct Stamp {
 /// Watches the configuration file.
 pub(super) struct Reload {
     pub(super) path: PathBuf,
+    /// The site for which the process has read the file at its start.
+    pub(super) site: Option<String>,
     pub(super) hangup: Signal,
     pub(super) metrics: Metrics,
-    pub(super) configs: mpsc::Sender<FullConfig>,
+    pub(super) configs: mpsc::Sender<Config>,
 }
 
 impl Reload {
@@ -109,9 +111,10 @@ impl Reload {
         })
     }
 
-    async fn load(&self) -> Result<FullConfig, ConfigErrors> {
+    async fn load(&self) -> Result<Config, ConfigErrors> {
         let path = self.path.clone();
-        spawn_blocking(move || FullConfig::load(&path))
+        let site = self.site.clone();
+        spawn_blocking(move || Config::load(&path, site.as_deref()))
             .await
             .unwrap_or_else(|broken| {
                 Err(ConfigErrors::whole_file(

@@ -9,8 +9,9 @@ use std::process::ExitCode;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
-use truemirror_config::{Config, FullConfig, Log, LogFormat, choose_site, chosen_site};
+use truemirror_config::{Config, Log, LogFormat};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::BySide;
 use truemirror_kafka::record_format::hide_records;
 use truemirror_preflight::check::{self, GrantFlags, GrantOptions, Sites};
 use truemirror_setup::init::InitArgs;
@@ -28,7 +29,7 @@ use crate::{CheckArgs, Command, CommandLine, MoveStatesArgs, PlanArgs, exit};
 
 /// Runs the daemon with the configuration of a file, until a signal ends it. It is an argument, so
 /// this crate builds beside the daemon's.
-pub type Daemon = fn(FullConfig, PathBuf) -> LocalBoxFuture<'static, Result<(), DaemonError>>;
+pub type Daemon = fn(Config, PathBuf) -> LocalBoxFuture<'static, Result<(), DaemonError>>;
 
 /// Why the daemon did not start, or did not end in order.
 #[derive(Debug)]
@@ -45,40 +46,40 @@ struct Reported {
 /// Runs the command line of this process.
 pub fn main(daemon: Daemon) -> ExitCode {
     let line = CommandLine::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    if let Some(site) = line.site()
-        && !matches!(line.command, Command::Init(_))
-    {
-        choose_site(site);
-    }
+    let site = line.site().map(str::to_owned);
+    let site = site.as_deref();
 
     let result = match line.command {
         Command::Init(args) => init(&args),
-        Command::Run(args) => run(&args, daemon),
-        Command::Check(args) => check(&args),
-        Command::Plan(args) => plan(&args),
-        Command::Verify(args) => verify(&args),
-        Command::Drill(args) => drill(&args, daemon),
-        Command::Reverse(args) => reverse(&args),
-        Command::Strimzi(args) => strimzi(&args),
+        Command::Run(args) => run(&args, site, daemon),
+        Command::Check(args) => check(&args, site),
+        Command::Plan(args) => plan(&args, site),
+        Command::Verify(args) => verify(&args, site),
+        Command::Drill(args) => drill(&args, site, daemon),
+        Command::Reverse(args) => reverse(&args, site),
+        Command::Strimzi(args) => strimzi(&args, site),
         Command::User(args) => user(&args),
-        Command::MoveStates(args) => move_states(&args),
+        Command::MoveStates(args) => move_states(&args, site),
         command => operate(command),
     };
     ExitCode::from(result.unwrap_or_else(|reported| reported.exit_code))
 }
 
-fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(args, None)?;
+fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(args, site, None)?;
     if config.other_site.is_some()
-        && chosen_site().is_none()
+        && site.is_none()
         && let Some(mirror) = config.mirrors.first()
     {
-        let [one, other] = config.cluster_names(mirror);
+        let BySide {
+            source,
+            destination,
+        } = config.cluster_names(mirror);
         return Err(fail(
             exit::USAGE,
             format_args!(
-                "the file is that of a pair: name the cluster beside this host with --site {one} \
-                 or --site {other}, or in TRUEMIRROR_SITE"
+                "the file is that of a pair: name the cluster beside this host with --site {source} \
+                 or --site {destination}, or in TRUEMIRROR_SITE"
             ),
         ));
     }
@@ -86,7 +87,7 @@ fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, Reported> {
     // The first reading had no log yet. This one logs the keys of properties files that have no
     // effect.
     if args.config.is_file() {
-        Config::load(&args.config).ok();
+        Config::load(&args.config, site).ok();
     }
 
     let running = daemon(config, args.config.clone());
@@ -115,14 +116,14 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
 
     // The operator wants to check the new file.
     let path = &args.config.config;
-    let config = FullConfig::load(path).map_err(bad_config)?;
+    let config = Config::load(path, None).map_err(bad_config)?;
     let sites = Sites::load(config, path).map_err(bad_config)?;
     let findings = runtime.block_on(check::check(&sites, &GrantFlags::default()));
     Ok(print(&findings.short(), findings.report.failed()))
 }
 
-fn check(args: &CheckArgs) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, Some("error"))?;
+fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
     let sites = Sites::load(config, &args.config.config).map_err(bad_config)?;
     if args.grants.only_grants {
         return print_grants(&sites, &args.grants, &runtime);
@@ -154,8 +155,8 @@ fn print_grants(sites: &Sites, flags: &GrantFlags, runtime: &Runtime) -> Result<
     Ok(exit::DONE)
 }
 
-fn plan(args: &PlanArgs) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, Some("error"))?;
+fn plan(args: &PlanArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
     let planning = truemirror_preflight::plan::plan(&config, args.mirror.as_deref());
     let plan = runtime
         .block_on(planning)
@@ -171,16 +172,16 @@ fn plan(args: &PlanArgs) -> Result<u8, Reported> {
     Ok(print(&text, plan.failed()))
 }
 
-fn move_states(args: &MoveStatesArgs) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, Some("error"))?;
+fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
     let text = runtime
         .block_on(crate::move_states::run(&config, &args.to))
         .map_err(|error| failed(chain(&*error)))?;
     Ok(print(&text, false))
 }
 
-fn strimzi(args: &StrimziArgs) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, Some("error"))?;
+fn strimzi(args: &StrimziArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
     let text = runtime.block_on(truemirror_setup::strimzi::strimzi(&config, args));
     let text = text.map_err(|reason| match reason {
         StrimziError::Mirror(_) => fail(exit::USAGE, reason),
@@ -189,24 +190,21 @@ fn strimzi(args: &StrimziArgs) -> Result<u8, Reported> {
     Ok(print(&text, false))
 }
 
-fn verify(args: &VerifyArgs) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, Some("warn"))?;
+fn verify(args: &VerifyArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("warn"))?;
     let are_equal = runtime
         .block_on(crate::verify::run(&config, args))
         .map_err(|error| failed(chain(&error)))?;
     Ok(exit::of_success(are_equal))
 }
 
-fn drill(args: &DrillArgs, daemon: Daemon) -> Result<u8, Reported> {
-    let (_, runtime) = prepare(&args.config, Some("error"))?;
+fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
+    let (_, runtime) = prepare(&args.config, site, Some("error"))?;
     let drilled = crate::drill::drill(
         args,
+        site,
         truemirror_host::wall_clock_ms,
-        async |config, file| {
-            daemon(config.into(), file)
-                .await
-                .map_err(|error| error.message)
-        },
+        async |config, file| daemon(config, file).await.map_err(|error| error.message),
     );
     let report = runtime.block_on(drilled).map_err(|reason| match reason {
         DrillError::Prepare(_) => failed(reason),
@@ -223,8 +221,8 @@ fn drill(args: &DrillArgs, daemon: Daemon) -> Result<u8, Reported> {
 }
 
 /// `reverse` needs no cluster.
-fn reverse(args: &ReverseArgs) -> Result<u8, Reported> {
-    let text = truemirror_setup::reverse::reverse(args).map_err(|reason| match reason {
+fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let text = truemirror_setup::reverse::reverse(args, site).map_err(|reason| match reason {
         ReverseError::Config(_) => bad_config(reason),
         ReverseError::Mirror(_) => fail(exit::USAGE, reason),
     })?;
@@ -266,8 +264,12 @@ fn errors_only() -> Log {
 /// Loads the configuration, and starts logging and the runtime. The configured log level is for the
 /// daemon. Commands that print a table pass a higher `level`, so that only problems appear beside
 /// the table.
-fn prepare(args: &ConfigArgs, level: Option<&str>) -> Result<(FullConfig, Runtime), Reported> {
-    let config = FullConfig::load(&args.config).map_err(bad_config)?;
+fn prepare(
+    args: &ConfigArgs,
+    site: Option<&str>,
+    level: Option<&str>,
+) -> Result<(Config, Runtime), Reported> {
+    let config = Config::load(&args.config, site).map_err(bad_config)?;
     let mut log = config.log.clone();
     if let Some(level) = level {
         log.level = level.to_owned();

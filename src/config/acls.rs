@@ -7,14 +7,29 @@ use std::str::FromStr;
 use truemirror_domain::access::acls::{AclRule, Operation, Permission, ResourceType};
 use truemirror_domain::topics::read_only;
 
-use super::{NameFilter, NamePatterns};
+use super::{NamePatterns, PatternError, TopicFilter};
+
+/// Why a text is no pattern for ACLs.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum AclPatternError {
+    #[error("a field is empty, * matches everything")]
+    EmptyField,
+    #[error("unknown {what} {field:?}, known: {known}")]
+    Unknown {
+        what: &'static str,
+        field: String,
+        known: String,
+    },
+    #[error(transparent)]
+    Regex(#[from] PatternError),
+}
 
 /// Selects ACLs that match one of its patterns (KIP-1279's `mirror.acls.include`).
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AclFilter {
     includes: Vec<Include>,
     /// The mirrored topics.
-    mirrored: NameFilter,
+    mirrored: TopicFilter,
 }
 
 /// `resourceType;resourceName;operation;permissionType;principal`. A missing field matches
@@ -35,10 +50,7 @@ impl AclFilter {
     }
 
     /// Adds one pattern.
-    ///
-    /// # Errors
-    /// The fault, in one line.
-    pub fn push(&mut self, text: &str) -> Result<(), String> {
+    pub fn push(&mut self, text: &str) -> Result<(), AclPatternError> {
         self.includes.push(text.parse()?);
         Ok(())
     }
@@ -46,7 +58,7 @@ impl AclFilter {
     /// Sets the mirrored topics. The filter never selects an ACL that denies Write on them to all
     /// users. A source has such an ACL while it is itself a destination. Its copy would block all
     /// writers after a failover.
-    pub(super) fn set_mirrored(&mut self, topics: NameFilter) {
+    pub(super) fn set_mirrored(&mut self, topics: TopicFilter) {
         self.mirrored = topics;
     }
 
@@ -60,18 +72,27 @@ impl AclFilter {
         let is_read_only =
             read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));
         let is_topic = rule.resource_type == ResourceType::Topic;
-        let name = match self.mirrored.prefix().at_source(&rule.resource_name) {
-            _ if !is_topic => &rule.resource_name,
+        let closes_ring = is_topic && self.mirrored.closes_ring(&rule.resource_name);
+        if is_read_only || closes_ring {
+            return false;
+        }
+
+        let name = if is_topic {
+            self.name_at_source(&rule.resource_name)
+        } else {
+            &rule.resource_name
+        };
+        self.includes
+            .iter()
+            .any(|include| include.matches(rule, name))
+    }
+
+    /// An ACL for all copies has the prefix alone as its name. At the source it has the name `*`.
+    fn name_at_source<'n>(&self, copy: &'n str) -> &'n str {
+        match self.mirrored.prefix.at_source(copy) {
             "" => "*",
             name => name,
-        };
-        let closes_ring = is_topic && self.mirrored.closes_ring(&rule.resource_name);
-        !is_read_only
-            && !closes_ring
-            && self
-                .includes
-                .iter()
-                .any(|include| include.matches(rule, name))
+        }
     }
 }
 
@@ -83,72 +104,79 @@ impl fmt::Debug for AclFilter {
 
 impl Include {
     fn matches(&self, rule: &AclRule, resource_name: &str) -> bool {
-        fn any<T: PartialEq>(wanted: Option<T>, found: T) -> bool {
-            wanted.is_none_or(|wanted| wanted == found)
+        fn fits<T: PartialEq>(required: Option<T>, actual: T) -> bool {
+            required.is_none_or(|required| required == actual)
         }
+
         let name = self.resource_name.as_ref();
         let principal = self.principal.as_ref();
-        any(self.resource_type, rule.resource_type)
-            && any(self.operation, rule.operation)
-            && any(self.permission, rule.permission)
+        fits(self.resource_type, rule.resource_type)
+            && fits(self.operation, rule.operation)
+            && fits(self.permission, rule.permission)
             && name.is_none_or(|name| name.matches(resource_name))
             && principal.is_none_or(|principal| principal.matches(&rule.principal))
     }
 }
 
 impl FromStr for Include {
-    type Err = String;
+    type Err = AclPatternError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, AclPatternError> {
         // A principal can contain a semicolon.
         let mut fields = text.splitn(5, ';').map(str::trim);
         let mut next = || match fields.next() {
             None | Some("*") => Ok(None),
-            Some("") => Err("a field is empty, * matches everything".to_owned()),
+            Some("") => Err(AclPatternError::EmptyField),
             Some(field) => Ok(Some(field)),
         };
+
         let resource_type = next()?;
         let resource_name = next()?;
         let operation = next()?;
         let permission = next()?;
         let principal = next()?;
+
         Ok(Self {
             text: text.to_owned(),
-            resource_type: named(
+            resource_type: parse_name(
                 resource_type,
                 ResourceType::from_name,
                 ResourceType::ALL,
                 "resource type",
             )?,
-            resource_name: pattern(resource_name)?,
-            operation: named(operation, Operation::from_name, Operation::ALL, "operation")?,
-            permission: named(
+            resource_name: parse_pattern(resource_name)?,
+            operation: parse_name(operation, Operation::from_name, Operation::ALL, "operation")?,
+            permission: parse_name(
                 permission,
                 Permission::from_name,
                 Permission::ALL,
                 "permission type",
             )?,
-            principal: pattern(principal)?,
+            principal: parse_pattern(principal)?,
         })
     }
 }
 
-fn named<T: fmt::Display>(
+fn parse_name<T: fmt::Display>(
     field: Option<&str>,
     from_name: impl Fn(&str) -> Option<T>,
-    all: &[T],
-    what: &str,
-) -> Result<Option<T>, String> {
+    known: &[T],
+    what: &'static str,
+) -> Result<Option<T>, AclPatternError> {
     let Some(field) = field else {
         return Ok(None);
     };
     from_name(field).map(Some).ok_or_else(|| {
-        let all: Vec<String> = all.iter().map(T::to_string).collect();
-        format!("unknown {what} {field:?}, known: {}", all.join(", "))
+        let known: Vec<String> = known.iter().map(T::to_string).collect();
+        AclPatternError::Unknown {
+            what,
+            field: field.to_owned(),
+            known: known.join(", "),
+        }
     })
 }
 
-fn pattern(field: Option<&str>) -> Result<Option<NamePatterns>, String> {
+fn parse_pattern(field: Option<&str>) -> Result<Option<NamePatterns>, AclPatternError> {
     let Some(field) = field else {
         return Ok(None);
     };
@@ -187,7 +215,7 @@ mod tests {
     #[test]
     fn read_only_acls_never_match() {
         let mut filter = filter(&["*"]);
-        let mut topics = NameFilter::default();
+        let mut topics = TopicFilter::default();
         topics.include.push("orders").unwrap();
         filter.set_mirrored(topics);
         let [orders, others] = ["orders", "others"].map(|topic| read_only::rule(&topic.into()));
@@ -256,7 +284,7 @@ mod tests {
             ("TOPIC;(", "unclosed group"),
             ("*;*;*;*;[z-a]", "invalid character class range"),
         ] {
-            let error = filter(&[]).push(text).unwrap_err();
+            let error = filter(&[]).push(text).unwrap_err().to_string();
             assert!(error.contains(wanted) && !error.contains('\n'), "{error}");
         }
         assert_eq!(filter(&["TOPIC;t", "*"]), filter(&["TOPIC;t", "*"]));

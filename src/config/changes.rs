@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Config, Mirror};
+use super::{Config, Destination, Mirror};
 
 /// The difference between the active configuration and a new one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,27 +28,38 @@ impl Changes {
 impl Config {
     /// The difference from this configuration to `new`.
     pub fn changes_to(&self, new: &Self) -> Changes {
-        self.changes_with(new, |_| false)
-    }
-
-    /// `has_changed` is true for the name of a mirror whose added keys differ.
-    pub(crate) fn changes_with(&self, new: &Self, has_changed: impl Fn(&str) -> bool) -> Changes {
         let old_mirrors = by_name(self);
         let new_mirrors = by_name(new);
+        // Only the mirrors use the name of the destination, so a new name needs no restart.
+        let is_renamed = self.destination.name != new.destination.name;
+
         let mut changes = Changes::default();
         for (name, mirror) in &new_mirrors {
             match old_mirrors.get(name) {
                 None => changes.added.push((*name).to_owned()),
-                Some(old) if old != mirror || has_changed(name) => {
+                Some(old) if old != mirror || is_renamed => {
                     changes.changed.push((*name).to_owned())
                 }
                 Some(_) => {}
             }
         }
-        let gone = old_mirrors
+
+        let removed = old_mirrors
             .keys()
             .filter(|name| !new_mirrors.contains_key(*name));
-        changes.removed = gone.map(|name| (*name).to_owned()).collect();
+        changes.removed = removed.map(|name| (*name).to_owned()).collect();
+        changes.at_restart = self.tables_that_need_a_restart(new);
+        changes
+    }
+
+    /// Takes the part of `new` that needs no restart: its mirrors, and the name of the destination.
+    pub fn take_mirrors(&mut self, new: Self) {
+        self.mirrors = new.mirrors;
+        self.destination.name = new.destination.name;
+    }
+
+    fn tables_that_need_a_restart(&self, new: &Self) -> Vec<&'static str> {
+        // The pattern names every field, so that a new table does not compile without a decision.
         let Self {
             destination,
             listener,
@@ -60,9 +71,17 @@ impl Config {
             verify,
             log,
             mirrors: _,
+            site: _,
+            other_site: _,
+            first_active: _,
         } = self;
+        let destination = Destination {
+            name: new.destination.name.clone(),
+            ..destination.clone()
+        };
+
         let tables = [
-            ("[destination]", *destination != new.destination),
+            ("[destination]", destination != new.destination),
             ("[listener]", *listener != new.listener),
             ("[http]", *http != new.http),
             ("[state]", *state != new.state),
@@ -72,9 +91,8 @@ impl Config {
             ("[verify]", *verify != new.verify),
             ("[log]", *log != new.log),
         ];
-        let other = tables.into_iter().filter(|(_, other)| *other);
-        changes.at_restart = other.map(|(table, _)| table).collect();
-        changes
+        let changed = tables.into_iter().filter(|(_, has_changed)| *has_changed);
+        changed.map(|(table, _)| table).collect()
     }
 }
 
@@ -99,7 +117,7 @@ mod tests {
     }
 
     fn parse(parts: &[String]) -> Config {
-        Config::parse("t", &parts.concat()).unwrap()
+        Config::parse("t", &parts.concat(), None).unwrap()
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! librdkafka. Must not hold secrets: it keeps their places, so that a changed secret is read
 //! again.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tracing::info;
 
@@ -12,8 +12,8 @@ use super::document::ConfigErrors;
 use super::jaas::Jaas;
 use super::location::Location;
 use super::properties::Properties;
-use super::{
-    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, TokenOrigin,
+use super::security::{
+    ClientTls, Identity, Login, Oauth, OauthClient, Protocol, Sasl, Security, TokenOrigin,
 };
 
 const PROTOCOL: &str = "security.protocol";
@@ -77,10 +77,11 @@ pub(super) fn read(
 ) -> Result<Security, ConfigErrors> {
     let mut settings = Settings::new(file, properties, prefix);
     settings.login = login;
-    let (tls, sasl) = read_protocol(&mut settings);
+
+    let Protocol { has_tls, has_sasl } = read_protocol(&mut settings);
     let security = Security {
-        tls: tls.then(|| read_tls(&mut settings)),
-        sasl: sasl.then(|| read_sasl(&mut settings)).flatten(),
+        tls: has_tls.then(|| read_tls(&mut settings)),
+        sasl: has_sasl.then(|| read_sasl(&mut settings)).flatten(),
     };
     if settings.login.is_some() && settings.faults.is_empty() {
         settings.report_missing(
@@ -88,11 +89,13 @@ pub(super) fn read(
             "username and a password need a SASL protocol with PLAIN or SCRAM",
         );
     }
+
     let ignored = refuse_unsupported(&mut settings, &security);
     if !settings.faults.is_empty() {
         let faults = settings.faults;
         return Err(ConfigErrors { faults });
     }
+
     if prefix.is_empty() && !ignored.is_empty() {
         let keys = listing(&ignored, properties);
         info!(file = %file.display(), %keys, "truemirror ignores these keys of the properties file");
@@ -105,6 +108,7 @@ fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<S
     const UNSUPPORTED: &str = "would change TLS or the login, but truemirror does not support it; \
                                remove it, or use the keys of the security table in place of the \
                                file";
+
     let has_token = matches!(security.sasl, Some(Sasl::OauthBearer(_)));
     let matters = |name: &str| {
         let starts = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
@@ -122,6 +126,7 @@ fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<S
             is_security_key(name)
         }
     };
+
     let left = settings.left().into_iter();
     let (refused, ignored): (Vec<_>, Vec<_>) = left.partition(|name| matters(name));
     for name in refused {
@@ -148,28 +153,30 @@ fn listing(keys: &[String], properties: &Properties) -> String {
             hidden = hidden.saturating_add(1);
         }
     }
+
     shown.extend((hidden > 0).then(|| format!("lines without a setting: {hidden}")));
     shown.join(", ")
 }
 
-/// Whether there is TLS, and whether there is a login.
-fn read_protocol(settings: &mut Settings<'_>) -> (bool, bool) {
+fn read_protocol(settings: &mut Settings<'_>) -> Protocol {
     const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
     settings.refuse_empty(PROTOCOL, PROTOCOLS);
+
     let Some(protocol) = settings.take(&[PROTOCOL]) else {
         if let Some(remedy) = settings.left().iter().find_map(|key| protocol_remedy(key)) {
             settings.report_missing(PROTOCOL, &remedy);
         }
-        return (false, false);
+        return Protocol::PLAINTEXT;
     };
+
     match protocol.text.to_ascii_uppercase().as_str() {
-        "PLAINTEXT" => (false, false),
-        "SSL" => (true, false),
-        "SASL_PLAINTEXT" => (false, true),
-        "SASL_SSL" => (true, true),
+        "PLAINTEXT" => Protocol::PLAINTEXT,
+        "SSL" => Protocol::SSL,
+        "SASL_PLAINTEXT" => Protocol::SASL_PLAINTEXT,
+        "SASL_SSL" => Protocol::SASL_SSL,
         _ => {
             settings.refuse_value(&protocol, PROTOCOLS);
-            (false, false)
+            Protocol::PLAINTEXT
         }
     }
 }
@@ -192,21 +199,24 @@ fn protocol_remedy(key: &str) -> Option<String> {
 
 /// Takes a setting that must have one of the values `allowed`, in any case.
 fn take_one_of(settings: &mut Settings<'_>, names: &[&str], allowed: &[&str]) -> Option<String> {
-    let found = settings.take(names)?;
-    if !allowed
+    let setting = settings.take(names)?;
+    let is_allowed = allowed
         .iter()
-        .any(|one| one.eq_ignore_ascii_case(&found.text))
-    {
-        settings.refuse_value(&found, &allowed.join(" or "));
+        .any(|value| value.eq_ignore_ascii_case(&setting.text));
+    if !is_allowed {
+        settings.refuse_value(&setting, &allowed.join(" or "));
     }
-    Some(found.text.to_ascii_lowercase())
+    Some(setting.text.to_ascii_lowercase())
 }
 
 fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     let protocols = ["TLS", "SSL", "TLSv1.2", "TLSv1.3"];
     take_one_of(settings, &["ssl.protocol"], &protocols);
     if let Some(versions) = settings.take(&["ssl.enabled.protocols"])
-        && !versions.text.split(',').any(|one| one.trim() == "TLSv1.2")
+        && !versions
+            .text
+            .split(',')
+            .any(|version| version.trim() == "TLSv1.2")
     {
         let allowed = "a list with TLSv1.2, because truemirror always offers TLS 1.2 and 1.3";
         settings.refuse_value(&versions, allowed);
@@ -230,7 +240,7 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
 
 /// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with
 /// `stem`.
-fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Option<PathBuf> {
+fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Option<Location> {
     let mut take = |java: &str, librdkafka: Option<&str>| {
         let names = starts
             .iter()
@@ -252,13 +262,13 @@ fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Optio
 
 /// The content of a store says which of these types it has.
 fn check_store_type(settings: &mut Settings<'_>, kind: Option<Setting>) {
-    let known = |kind: &Setting| {
+    let is_known = |kind: &Setting| {
         matches!(
             kind.text.to_ascii_uppercase().as_str(),
             "JKS" | "PKCS12" | "PEM"
         )
     };
-    if let Some(kind) = kind.filter(|kind| !known(kind)) {
+    if let Some(kind) = kind.filter(|kind| !is_known(kind)) {
         settings.refuse_value(&kind, "JKS, PKCS12 or PEM");
     }
 }
@@ -269,13 +279,15 @@ fn file_or_pem(
     file: Option<Setting>,
     password: Option<Setting>,
     pem: Option<Setting>,
-) -> Option<PathBuf> {
+) -> Option<Location> {
     let Some(file) = file else {
-        return pem.map(|pem| pem.location().into_path());
+        return pem.map(Setting::into_location);
     };
+
     if let Some(pem) = &pem {
         settings.refuse_both(&file, pem);
     }
+
     // Later errors show the path, and a stray backslash joins it with the secret of the next line.
     let has = |part: &str| file.text.contains(part);
     let has_setting = has("=") && ["ssl.", "sasl.", "password"].into_iter().any(has);
@@ -284,22 +296,27 @@ fn file_or_pem(
             "has more than the path of a file; look for a backslash at the end of its line";
         settings.refuse(&file, message);
     }
-    let password = password.map(Setting::location);
-    Some(Location::store(file.text.as_str().into(), password).into_path())
+
+    let password = password.map(Setting::into_secret);
+    Some(Location::store(file.text.as_str().into(), password))
 }
 
 fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
     const CHAIN: &str = "ssl.keystore.certificate.chain";
     const KEY: &str = "ssl.keystore.key";
+
     let kind = settings.take(&["ssl.keystore.type"]);
     check_store_type(settings, kind);
-    let key_password = settings.take(&["ssl.key.password"]).map(secret);
+    let key_password = settings
+        .take(&["ssl.key.password"])
+        .map(Setting::into_secret);
     let store_password = settings.take(&["ssl.keystore.password"]);
     let store = settings.take(&["ssl.keystore.location"]);
     let cert_file = settings.take(&["ssl.certificate.location"]);
     let cert_pem = settings.take(&[CHAIN, "ssl.certificate.pem"]);
     let key_file = settings.take(&["ssl.key.location"]);
     let key_pem = settings.take(&[KEY, "ssl.key.pem"]);
+
     let (cert_file, key_file) = if store.is_some() {
         let other = cert_file.or(cert_pem).or(key_file).or(key_pem);
         let store = file_or_pem(settings, store, store_password, other);
@@ -308,6 +325,7 @@ fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
         let cert_file = file_or_pem(settings, cert_file, None, cert_pem);
         (cert_file, file_or_pem(settings, key_file, None, key_pem))
     };
+
     match (&cert_file, &key_file) {
         (Some(_), None) => {
             settings.report_missing(KEY, "a certificate needs it, or ssl.key.location");
@@ -317,6 +335,7 @@ fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
         }
         _ => {}
     }
+
     Some(Identity {
         cert_file: cert_file?,
         key_file: key_file?,
@@ -324,9 +343,8 @@ fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
     })
 }
 
-fn secret(setting: Setting) -> SecretSource {
-    SecretSource::File(setting.location().into_path())
-}
+/// The login module of Kerberos.
+const KERBEROS: &str = "Krb5LoginModule";
 
 /// The name of a Java class without its package. Products ship Kafka's classes in packages of their
 /// own.
@@ -336,39 +354,50 @@ fn class_name(class: &str) -> &str {
 
 fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
     const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI or AWS_MSK_IAM";
-    const KERBEROS: &str = "Krb5LoginModule";
+
     let Some(mechanism) = settings.take(&["sasl.mechanism", "sasl.mechanisms"]) else {
-        let jaas = settings.take(&["sasl.jaas.config"]);
-        let login = jaas.as_ref().and_then(|one| Jaas::parse(&one.text).ok());
-        if let Some((setting, login)) = jaas
-            .zip(login)
-            .filter(|(_, login)| class_name(&login.module) == KERBEROS)
-        {
-            settings.add_options(&setting, login.options.into_keys());
-        } else if !settings.has("sasl.kerberos.keytab") {
+        // Kerberos is Kafka's default, but only a sign of it tells that the key is not forgotten.
+        if !take_kerberos_module(settings) && !settings.has("sasl.kerberos.keytab") {
             settings.report_missing(
                 "sasl.mechanism",
                 &format!("Kafka's default is Kerberos, allowed: {ALLOWED}"),
             );
             return None;
         }
-        return crate::kerberos::from_properties(settings);
+        return crate::kerberos::from_properties(settings).map(Sasl::Kerberos);
     };
+
     match mechanism.text.to_ascii_uppercase().as_str() {
         "GSSAPI" => {
             read_jaas(settings, &[KERBEROS]);
-            crate::kerberos::from_properties(settings)
+            crate::kerberos::from_properties(settings).map(Sasl::Kerberos)
         }
         "PLAIN" => read_login(settings).map(Sasl::Plain),
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
-        "OAUTHBEARER" => read_oauth(settings, false).map(Sasl::OauthBearer),
+        "OAUTHBEARER" => read_oauth(settings, TokenIssuer::Endpoint).map(Sasl::OauthBearer),
         // Amazon MSK takes the same signature as a token.
-        "AWS_MSK_IAM" => read_oauth(settings, true).map(Sasl::OauthBearer),
+        "AWS_MSK_IAM" => read_oauth(settings, TokenIssuer::Aws).map(Sasl::OauthBearer),
         _ => {
             settings.refuse_value(&mechanism, ALLOWED);
             None
         }
+    }
+}
+
+/// Takes `sasl.jaas.config`. If it has the login module of Kerberos, makes settings of its options
+/// and returns true.
+fn take_kerberos_module(settings: &mut Settings<'_>) -> bool {
+    let Some(setting) = settings.take(&["sasl.jaas.config"]) else {
+        return false;
+    };
+
+    match Jaas::parse(&setting.text) {
+        Ok(jaas) if class_name(&jaas.module) == KERBEROS => {
+            settings.add_options(&setting, jaas.options.into_keys());
+            true
+        }
+        _ => false,
     }
 }
 
@@ -398,6 +427,7 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
         settings.take(&["jaas:password"]);
         return Some(login);
     }
+
     let mut require = |name: &str| {
         let remedy = format!(
             "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of \
@@ -411,61 +441,78 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
     let password = require("password");
     Some(Login {
         username: username?.text.as_str().to_owned(),
-        password: secret(password?),
+        password: password?.into_secret(),
     })
 }
 
-fn read_oauth(settings: &mut Settings<'_>, mut is_aws: bool) -> Option<Oauth> {
+/// Who makes the tokens of a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TokenIssuer {
+    Endpoint,
+    Google,
+    Aws,
+}
+
+/// `issuer` is the one that the mechanism implies.
+fn read_oauth(settings: &mut Settings<'_>, issuer: TokenIssuer) -> Option<Oauth> {
     read_jaas(settings, &["OAuthBearerLoginModule", "IAMLoginModule"]);
-    let mut is_supported = true;
-    let mut is_google = false;
-    for name in [
-        "sasl.login.callback.handler.class",
-        "sasl.client.callback.handler.class",
-        "sasl.oauthbearer.jwt.retriever.class",
-    ] {
-        let Some(class) = settings.take(&[name]) else {
-            continue;
-        };
-        match class_name(&class.text) {
-            "IAMClientCallbackHandler" | "IAMOAuthBearerLoginCallbackHandler" => is_aws = true,
-            "GcpLoginCallbackHandler" => is_google = true,
-            other if CLIENT_CREDENTIALS.contains(&other) => {}
-            _ => {
-                let allowed = "Kafka's or Strimzi's class for client credentials, or that of \
-                               Amazon MSK or Google; for other tokens use oauth_token_file or \
-                               oauth_token_command in place of the file";
-                settings.refuse_value(&class, allowed);
-                is_supported = false;
-            }
-        }
-    }
-    let token = if !is_supported {
-        None
-    } else if is_aws {
-        let mut take = |name: &str| {
-            settings
-                .take(&[name])
-                .map(|one| one.text.as_str().to_owned())
-        };
-        Some(TokenOrigin::Cloud(CloudProvider::Aws(AwsLogin {
-            region: None,
-            profile: take("jaas:awsProfileName"),
-            role_arn: take("jaas:awsRoleArn"),
-            role_session_name: take("jaas:awsRoleSessionName"),
-            role_external_id: take("jaas:awsRoleExternalId"),
-            sts_region: take("jaas:awsStsRegion"),
-        })))
-    } else if is_google {
-        Some(TokenOrigin::Cloud(CloudProvider::Google))
-    } else {
-        read_oauth_client(settings).map(TokenOrigin::Endpoint)
-    };
+
+    let token = read_issuer(settings, issuer).and_then(|issuer| match issuer {
+        TokenIssuer::Aws => Some(TokenOrigin::Cloud(CloudProvider::Aws(read_aws(settings)))),
+        TokenIssuer::Google => Some(TokenOrigin::Cloud(CloudProvider::Google)),
+        TokenIssuer::Endpoint => read_oauth_client(settings).map(TokenOrigin::Endpoint),
+    });
+
     let extensions = read_extensions(settings);
     Some(Oauth {
         token: token?,
         extensions,
     })
+}
+
+/// The issuer that the Java classes stand for; Amazon wins over Google. `None` if a class is not
+/// supported.
+fn read_issuer(settings: &mut Settings<'_>, mut issuer: TokenIssuer) -> Option<TokenIssuer> {
+    const CLASS_KEYS: [&str; 3] = [
+        "sasl.login.callback.handler.class",
+        "sasl.client.callback.handler.class",
+        "sasl.oauthbearer.jwt.retriever.class",
+    ];
+    const ALLOWED: &str = "Kafka's or Strimzi's class for client credentials, or that of Amazon \
+                           MSK or Google; for other tokens use oauth_token_file or \
+                           oauth_token_command in place of the file";
+
+    let mut is_supported = true;
+    for key in CLASS_KEYS {
+        let Some(class) = settings.take(&[key]) else {
+            continue;
+        };
+        match class_name(&class.text) {
+            "IAMClientCallbackHandler" | "IAMOAuthBearerLoginCallbackHandler" => {
+                issuer = TokenIssuer::Aws
+            }
+            "GcpLoginCallbackHandler" if issuer == TokenIssuer::Aws => {}
+            "GcpLoginCallbackHandler" => issuer = TokenIssuer::Google,
+            other if CLIENT_CREDENTIALS.contains(&other) => {}
+            _ => {
+                settings.refuse_value(&class, ALLOWED);
+                is_supported = false;
+            }
+        }
+    }
+    is_supported.then_some(issuer)
+}
+
+fn read_aws(settings: &mut Settings<'_>) -> AwsLogin {
+    let mut take = |name: &str| Some(settings.take(&[name])?.text.as_str().to_owned());
+    AwsLogin {
+        region: None,
+        profile: take("jaas:awsProfileName"),
+        role_arn: take("jaas:awsRoleArn"),
+        role_session_name: take("jaas:awsRoleSessionName"),
+        role_external_id: take("jaas:awsRoleExternalId"),
+        sts_region: take("jaas:awsStsRegion"),
+    }
 }
 
 fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
@@ -486,20 +533,22 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         "jaas:clientSecret",
         "jaas:oauth.client.secret",
     ];
+
     take_one_of(settings, &["sasl.oauthbearer.method"], &["oidc"]);
     take_one_of(
         settings,
         &["sasl.oauthbearer.grant.type"],
         &["client_credentials"],
     );
-    if let Some(token) = settings
+    let fixed_token = settings
         .take(&["jaas:oauth.refresh.token"])
-        .or_else(|| settings.take(&["jaas:oauth.access.token"]))
-    {
+        .or_else(|| settings.take(&["jaas:oauth.access.token"]));
+    if let Some(token) = fixed_token {
         let message = "is not supported; use oauth_token_command or oauth_token_file in place of \
                        the properties file";
         settings.refuse(&token, message);
     }
+
     let url = settings.require(URL, REMEDY);
     if let Some(url) = &url
         && !url.text.starts_with("http://")
@@ -510,18 +559,19 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         settings.refuse(url, message);
         return None;
     }
+
     let id = settings.require(ID, REMEDY);
     let client_secret = settings.require(SECRET, REMEDY);
     let scope = settings.take(&["sasl.oauthbearer.scope", "jaas:scope", "jaas:oauth.scope"]);
     let audience = settings.take(&["jaas:oauth.audience"]);
     let ca_file = read_trust(settings, &[OPTION, "jaas:oauth."], "https.ca");
+
     Some(OauthClient {
         token_url: url?.text.as_str().to_owned(),
         client_id: id?.text.as_str().to_owned(),
-        client_secret: secret(client_secret?),
-        scope: OauthClient::packed(
-            [scope, audience].map(|one| Some(one?.text.as_str().to_owned())),
-        ),
+        client_secret: client_secret?.into_secret(),
+        scope: scope.map(|scope| scope.text.as_str().to_owned()),
+        audience: audience.map(|audience| audience.text.as_str().to_owned()),
         ca_file,
     })
 }
@@ -538,6 +588,7 @@ fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
         let Some(setting) = settings.take(&[key.as_str()]) else {
             continue;
         };
+
         let text = setting.text.as_str();
         let pairs: Vec<Option<(&str, &str)>> = match name {
             Some(name) => vec![Some((name, text))],
@@ -546,6 +597,7 @@ fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
                 .map(|pair| pair.trim().split_once('='))
                 .collect(),
         };
+
         for pair in pairs {
             match pair.filter(|(name, value)| Oauth::is_extension(name, value)) {
                 Some((name, value)) => extensions.push((name.to_owned(), value.to_owned())),
@@ -563,6 +615,7 @@ fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{KerberosLogin, Property, SecretSource};
 
     const SCRAM: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n";
     const OAUTH: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
@@ -571,15 +624,18 @@ mod tests {
     /// The security in a few words. A place is a file, `FILE+KEY` for a store with a password, or
     /// `<KEY>`.
     fn summary(text: &str, prefix: &str) -> Result<String, String> {
-        fn place(location: &Location) -> String {
-            match location {
-                Location::Property(one) => format!("<{}>", one.option.as_ref().unwrap_or(&one.key)),
-                Location::Store { password, .. } => format!("{location}+{}", place(password)),
-                _ => location.to_string(),
-            }
+        fn of_property(property: &Property) -> String {
+            format!("<{}>", property.option.as_ref().unwrap_or(&property.key))
         }
-        let of_path = |path: &PathBuf| place(&Location::of(path));
-        let of_secret = |source: &SecretSource| place(&source.location());
+        let of_secret = |source: &SecretSource| match source {
+            SecretSource::Property(property) => of_property(property),
+            _ => source.to_string(),
+        };
+        let of_path = |location: &Location| match location {
+            Location::Property(property) => of_property(property),
+            Location::Store { password, .. } => format!("{location}+{}", of_secret(password)),
+            Location::File(_) => location.to_string(),
+        };
         let properties = Properties::parse(text.as_bytes()).unwrap();
         let security =
             read(Path::new("f"), &properties, prefix, None).map_err(|e| e.to_string())?;
@@ -604,6 +660,9 @@ mod tests {
             Some(Sasl::Plain(one)) => words.push(login("plain", one)),
             Some(Sasl::ScramSha256(one)) => words.push(login("256", one)),
             Some(Sasl::ScramSha512(one)) => words.push(login("512", one)),
+            Some(Sasl::Kerberos(KerberosLogin { principal, keytab })) => {
+                words.push(format!("kerberos {principal} {}", keytab.file.display()));
+            }
             Some(Sasl::OauthBearer(oauth)) => {
                 if let TokenOrigin::Endpoint(client) = &oauth.token {
                     words.extend([client.token_url.clone(), client.client_id.clone()]);

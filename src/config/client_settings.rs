@@ -8,7 +8,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::document::ConfigError;
-use super::location::{Location, Property};
+use super::location::{Location, Property, SecretSource};
 use super::properties::Properties;
 
 /// In front of the name of a setting that is an option of the login module.
@@ -17,6 +17,9 @@ pub(super) const OPTION: &str = "jaas:";
 /// The key that can switch off the check of host names.
 pub(super) const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
 
+/// The clients of MirrorMaker 2, as they appear in its keys.
+const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
+
 /// A setting that is not empty.
 pub(super) struct Setting {
     pub(super) text: Zeroizing<String>,
@@ -24,9 +27,14 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// The place where the value can be read again.
-    pub(super) fn location(self) -> Location {
+    /// The place where a certificate or a key can be read again.
+    pub(super) fn into_location(self) -> Location {
         Location::Property(self.origin)
+    }
+
+    /// The place where a secret can be read again.
+    pub(super) fn into_secret(self) -> SecretSource {
+        SecretSource::Property(self.origin)
     }
 }
 
@@ -57,8 +65,8 @@ pub(super) fn is_security_key(key: &str) -> bool {
 /// True if `text` has only characters of keys and class names. Other text can be a secret on a line
 /// that lost its backslash.
 pub(super) fn is_name(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-,>".contains(c);
-    text.len() <= 200 && text.chars().all(plain)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-,>".contains(c);
+    text.len() <= 200 && text.chars().all(is_allowed)
 }
 
 impl<'p> Settings<'p> {
@@ -73,6 +81,7 @@ impl<'p> Settings<'p> {
             login: None,
             faults: Vec::new(),
         };
+
         if prefix.is_empty() {
             for (key, _) in properties.iter() {
                 settings.select(key, key);
@@ -96,9 +105,9 @@ impl<'p> Settings<'p> {
     /// Each client of MirrorMaker 2 takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`.
     /// truemirror is all three clients at once.
     fn select_cluster(&mut self) {
-        const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
         let properties = self.properties;
         let prefix = self.prefix;
+
         if !properties.iter().any(|(key, _)| key.starts_with(prefix)) {
             let message = format!(
                 "no key begins with {prefix:?}, allowed as properties_prefix: an alias of the key \
@@ -106,46 +115,56 @@ impl<'p> Settings<'p> {
             );
             self.report(String::new(), &message);
         }
-        let names = properties
-            .iter()
-            .map(|(key, _)| match key.strip_prefix(prefix) {
-                Some(own) => CLIENTS
-                    .iter()
-                    .find_map(|one| own.strip_prefix(one))
-                    .unwrap_or(own),
-                None => key,
-            });
+
+        let without_prefixes = |key: &'p str| {
+            let Some(key) = key.strip_prefix(prefix) else {
+                return key;
+            };
+            let of_client = CLIENTS.iter().find_map(|client| key.strip_prefix(client));
+            of_client.unwrap_or(key)
+        };
+        let names = properties.iter().map(|(key, _)| without_prefixes(key));
         let names: BTreeSet<&str> = names.filter(|name| is_security_key(name)).collect();
+
         for name in names {
-            let keys = CLIENTS.iter().filter_map(|client| {
-                let keys = [
-                    format!("{prefix}{client}{name}"),
-                    format!("{prefix}{name}"),
-                    name.to_owned(),
-                ];
-                keys.into_iter().find(|key| properties.get(key).is_some())
-            });
-            let keys: Vec<String> = keys.collect();
-            let Some(first) = keys.first() else { continue };
-            let value = properties.get(first);
-            if let Some(other) = keys.iter().find(|key| properties.get(key) != value) {
-                let message = format!(
-                    "differs from {first}, allowed: one value, because truemirror has one login \
-                     for all requests to a cluster"
-                );
-                self.report(other.clone(), &message);
-            } else if name == HOST_NAMES
-                && keys.len() < CLIENTS.len()
-                && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
-            {
-                let message = format!(
-                    "switches off the check of host names only for some clients, allowed: \
-                     {prefix}{name} for all, or no such key"
-                );
-                self.report(first.clone(), &message);
-            }
-            self.select(name, first);
+            self.select_for_all_clients(name);
         }
+    }
+
+    /// Selects the key that sets `name`, and reports if the clients do not have the same value.
+    fn select_for_all_clients(&mut self, name: &str) {
+        let properties = self.properties;
+        let prefix = self.prefix;
+
+        let keys = CLIENTS.iter().filter_map(|client| {
+            let keys = [
+                format!("{prefix}{client}{name}"),
+                format!("{prefix}{name}"),
+                name.to_owned(),
+            ];
+            keys.into_iter().find(|key| properties.get(key).is_some())
+        });
+        let keys: Vec<String> = keys.collect();
+        let Some(first) = keys.first() else { return };
+        let value = properties.get(first);
+
+        if let Some(other) = keys.iter().find(|key| properties.get(key) != value) {
+            let message = format!(
+                "differs from {first}, allowed: one value, because truemirror has one login \
+                     for all requests to a cluster"
+            );
+            self.report(other.clone(), &message);
+        } else if name == HOST_NAMES
+            && keys.len() < CLIENTS.len()
+            && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
+        {
+            let message = format!(
+                "switches off the check of host names only for some clients, allowed: \
+                     {prefix}{name} for all, or no such key"
+            );
+            self.report(first.clone(), &message);
+        }
+        self.select(name, first);
     }
 
     /// True if the file has the setting, even an empty one, and nobody has taken it.
@@ -155,31 +174,31 @@ impl<'p> Settings<'p> {
 
     /// Takes a setting that has several spellings. An empty value counts as no value.
     pub(super) fn take(&mut self, names: &[&str]) -> Option<Setting> {
-        let mut found: Option<Setting> = None;
+        let mut setting: Option<Setting> = None;
         for name in names {
             let Some(mut origin) = self.left.remove(*name) else {
                 continue;
             };
-            match (origin.value_in(self.properties), &found) {
+            match (origin.value_in(self.properties), &setting) {
                 (Err(cause), _) => self.report(origin.name(), &cause),
                 (Ok(text), _) if text.is_empty() => {}
-                (Ok(text), None) => found = Some(Setting { text, origin }),
+                (Ok(text), None) => setting = Some(Setting { text, origin }),
                 (Ok(text), Some(first)) if text == first.text => {}
                 (Ok(text), Some(first)) => self.refuse_both(first, &Setting { text, origin }),
             }
         }
-        found
+        setting
     }
 
     /// Takes a setting that must be there. The first name stands in the fault.
     pub(super) fn require(&mut self, names: &[&str], remedy: &str) -> Option<Setting> {
-        let found = self.take(names);
+        let setting = self.take(names);
         // An earlier fault can be the cause.
-        if found.is_none() && self.faults.is_empty() {
+        if setting.is_none() && self.faults.is_empty() {
             let name = names.first().copied().unwrap_or_default();
             self.report_missing(name, remedy);
         }
-        found
+        setting
     }
 
     /// Makes a setting of each option of the login module in `jaas`.

@@ -5,7 +5,6 @@ use super::document::Section;
 
 /// A cloud whose identities can log in at its Kafka service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CloudProvider {
     /// Amazon MSK with IAM.
     Aws(AwsLogin),
@@ -13,21 +12,8 @@ pub enum CloudProvider {
     Google,
 }
 
-impl CloudProvider {
-    /// The login at Amazon; `None` for Google. A match in another crate would not notice a new
-    /// cloud.
-    #[doc(hidden)]
-    pub fn aws_login(&self) -> Option<&AwsLogin> {
-        match self {
-            Self::Aws(login) => Some(login),
-            Self::Google => None,
-        }
-    }
-}
-
 /// The settings of a login at Amazon MSK.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AwsLogin {
     /// The region of the cluster. Default: the region in the broker's host name, else that of the
     /// environment.
@@ -37,18 +23,15 @@ pub struct AwsLogin {
     /// A role to assume with these credentials.
     pub role_arn: Option<String>,
     /// The name of the session of this role.
-    #[doc(hidden)]
     pub role_session_name: Option<String>,
-    #[doc(hidden)]
+    /// The external id that the role demands.
     pub role_external_id: Option<String>,
     /// The region of the Security Token Service. Default: that of the cluster.
-    #[doc(hidden)]
     pub sts_region: Option<String>,
 }
 
 impl AwsLogin {
     /// True if `text` has the form of a region. A region becomes a part of host names.
-    #[doc(hidden)]
     pub fn is_region(text: &str) -> bool {
         let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         text.contains('-') && text.bytes().all(is_allowed)
@@ -60,6 +43,7 @@ pub(super) fn read_provider(section: &Section<'_>) -> Option<CloudProvider> {
     const PROVIDERS: [(&str, bool); 2] = [("\"aws\"", true), ("\"google\"", false)];
     const NEEDS_AWS: &str = "has no effect without oauth_provider = \"aws\", allowed: set that \
                              provider, or remove the key";
+
     let is_aws = section.choice("oauth_provider", false, &PROVIDERS);
     let aws = section.only_if(is_aws, NEEDS_AWS, || read_aws(section));
     let provider = aws.map_or(CloudProvider::Google, CloudProvider::Aws);
@@ -68,13 +52,14 @@ pub(super) fn read_provider(section: &Section<'_>) -> Option<CloudProvider> {
 
 fn read_aws(section: &Section<'_>) -> AwsLogin {
     let checked = |key: &'static str, is_valid: fn(&str) -> bool, allowed: &str| {
-        let found = section.optional_text(key)?;
-        if !is_valid(&found.text) {
-            let message = format!("found {:?}, allowed: {allowed}", found.text);
-            section.report(key, found.at, &message);
+        let value = section.optional_text(key)?;
+        if !is_valid(&value.text) {
+            let message = format!("found {:?}, allowed: {allowed}", value.text);
+            section.report(key, value.at, &message);
         }
-        Some(found.text)
+        Some(value.text)
     };
+
     AwsLogin {
         region: checked(
             "aws_region",

@@ -5,7 +5,7 @@
 //! [`Section`] always returns a value: for a bad value it records the fault and returns the
 //! default.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -91,15 +91,13 @@ impl<'t> Document<'t> {
             text,
             faults: RefCell::new(Vec::new()),
         };
+
         match DeTable::parse(text) {
             Ok(root) => Ok((document, root)),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                document.report(
-                    at,
-                    String::new(),
-                    format!("not valid TOML: {}", one_line(error.message())),
-                );
+                let message = format!("not valid TOML: {}", one_line(error.message()));
+                document.report(at, String::new(), message);
                 Err(ConfigErrors {
                     faults: document.into_errors(),
                 })
@@ -115,6 +113,7 @@ impl<'t> Document<'t> {
             at: 0,
             table: Some(root),
             known: RefCell::default(),
+            is_muted: Cell::new(false),
         }
     }
 
@@ -139,11 +138,8 @@ impl<'t> Document<'t> {
     fn place(&self, at: usize) -> (usize, usize) {
         let before = self.text.get(..at).unwrap_or(self.text);
         let line = before.matches('\n').count().saturating_add(1);
-        let column = before
-            .rsplit('\n')
-            .next()
-            .map_or(0, |tail| tail.chars().count())
-            .saturating_add(1);
+        let start_of_line = before.rsplit('\n').next().unwrap_or_default();
+        let column = start_of_line.chars().count().saturating_add(1);
         (line, column)
     }
 
@@ -186,7 +182,10 @@ pub(super) struct Section<'d> {
     path: String,
     at: usize,
     table: Option<&'d DeTable<'d>>,
+    /// The keys that were asked for. Each other key of the table is unknown.
     known: RefCell<Vec<&'static str>>,
+    /// One fault explains the whole table, so missing and unknown keys are not reported.
+    is_muted: Cell<bool>,
 }
 
 impl<'d> Section<'d> {
@@ -199,7 +198,7 @@ impl<'d> Section<'d> {
         if !section.is_there() {
             self.refuse(key, value, "a table");
             // Report only the wrong type, not the missing keys.
-            section.known.borrow_mut().push(MUTE);
+            section.is_muted.set(true);
         }
         section
     }
@@ -211,6 +210,7 @@ impl<'d> Section<'d> {
             at,
             table,
             known: RefCell::default(),
+            is_muted: Cell::new(false),
         }
     }
 
@@ -227,16 +227,17 @@ impl<'d> Section<'d> {
         let Some(value) = self.value(key) else {
             return Vec::new();
         };
-        let wanted = format!("a list of tables, each under its own [[{key}]]");
+        let allowed = format!("a list of tables, each under its own [[{key}]]");
         let Some(array) = value.get_ref().as_array() else {
-            self.refuse(key, value, &wanted);
+            self.refuse(key, value, &allowed);
             return Vec::new();
         };
+
         let mut sections = Vec::new();
         for item in array.iter() {
             match item.get_ref().as_table() {
                 Some(table) => sections.push(self.child(key, item.span().start, Some(table))),
-                None => self.refuse(key, item, &wanted),
+                None => self.refuse(key, item, &allowed),
             }
         }
         sections
@@ -252,6 +253,7 @@ impl<'d> Section<'d> {
     ) -> Option<T> {
         let before = self.known.borrow().len();
         let value = read();
+
         for key in self.known.borrow().iter().skip(before) {
             if !applies && self.has(key) {
                 self.report_at_value(key, message);
@@ -272,7 +274,7 @@ impl<'d> Section<'d> {
 
     /// Records a fault if `key` is missing.
     pub(super) fn require(&self, key: &str, example: &str) {
-        if !self.has(key) && !self.known.borrow().contains(&MUTE) {
+        if !self.has(key) && !self.is_muted.get() {
             let message = format!("is missing; it must be set, such as {key} = {example}");
             self.report(key, self.at, &message);
         }
@@ -296,18 +298,17 @@ impl<'d> Section<'d> {
 
     /// A program and its arguments: a list of texts, or one text with spaces between the words.
     pub(super) fn words(&self, key: &'static str) -> Vec<Text> {
-        let Some(one) = self.one_text(key) else {
+        const SHELL_CHARACTERS: [char; 10] = ['"', '\'', '\\', '|', '<', '>', ';', '&', '`', '$'];
+        let Some(line) = self.one_text(key) else {
             return self.texts(key, &[]);
         };
-        if one
-            .text
-            .contains(['"', '\'', '\\', '|', '<', '>', ';', '&', '`', '$'])
-        {
+
+        if line.text.contains(SHELL_CHARACTERS) {
             let message = "has characters of a shell, but no shell runs it, allowed: a list with \
                            one text for each word, such as [\"sh\", \"-c\", \"a | b\"]";
-            self.report(key, one.at, message);
+            self.report(key, line.at, message);
         }
-        one.parts(one.text.split_whitespace())
+        line.parts(line.text.split_whitespace())
     }
 
     /// The text of `key`, or `default`.
@@ -342,9 +343,10 @@ impl<'d> Section<'d> {
 
     /// The list of texts `key`, or `default`. One text is a list with commas.
     pub(super) fn texts(&self, key: &'static str, default: &[&str]) -> Vec<Text> {
-        if let Some(one) = self.one_text(key) {
-            return one.parts(split_list(&one.text));
+        if let Some(list) = self.one_text(key) {
+            return list.parts(split_list(&list.text));
         }
+
         let Some(value) = self.value(key) else {
             return default
                 .iter()
@@ -358,6 +360,7 @@ impl<'d> Section<'d> {
             self.refuse(key, value, "a list of texts, such as [\"a\", \"b\"]");
             return Vec::new();
         };
+
         let mut texts = Vec::new();
         for item in array.iter() {
             match item.get_ref().as_str() {
@@ -398,8 +401,8 @@ impl<'d> Section<'d> {
         range: RangeInclusive<T>,
         allowed: &str,
     ) -> T {
-        let found = self.parsed(key, allowed, |value| within(integer(value)?, range));
-        found.unwrap_or(default)
+        let number = self.parsed(key, allowed, |value| within(integer(value)?, range));
+        number.unwrap_or(default)
     }
 
     /// A duration from one millisecond to about 24 days (what a Kafka request can carry), or
@@ -407,41 +410,41 @@ impl<'d> Section<'d> {
     pub(super) fn duration(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str =
             "a duration in quotes from \"1ms\" to \"24days\", such as \"30s\" or \"500ms\"";
-        let found = self.parsed(key, ALLOWED, |value| {
-            let found = humantime::parse_duration(value.as_str()?).ok()?;
-            within(found, SHORTEST..=LONGEST)
+        let duration = self.parsed(key, ALLOWED, |value| {
+            let duration = humantime::parse_duration(value.as_str()?).ok()?;
+            within(duration, SHORTEST..=LONGEST)
         });
-        found.unwrap_or(default)
+        duration.unwrap_or(default)
     }
 
     /// The same, but zero is allowed.
     pub(super) fn duration_from_zero(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str = "a duration in quotes from \"0s\" to \"24days\", such as \"10s\"";
-        let found = self.parsed(key, ALLOWED, |value| {
-            let found = humantime::parse_duration(value.as_str()?).ok()?;
-            within(found, Duration::ZERO..=LONGEST)
+        let duration = self.parsed(key, ALLOWED, |value| {
+            let duration = humantime::parse_duration(value.as_str()?).ok()?;
+            within(duration, Duration::ZERO..=LONGEST)
         });
-        found.unwrap_or(default)
+        duration.unwrap_or(default)
     }
 
     /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text
     /// with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {
         const ALLOWED: &str = "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"";
-        let found = self.parsed(key, ALLOWED, |value| {
+        let bytes = self.parsed(key, ALLOWED, |value| {
             within(size_bytes(value)?, 1..=i32::MAX)
         });
-        found.unwrap_or(default)
+        bytes.unwrap_or(default)
     }
 
     /// A number of bytes above zero, or `default`; for memory of this process.
     pub(super) fn memory(&self, key: &'static str, default: usize) -> usize {
         const ALLOWED: &str = "a size in quotes from \"1B\" to \"1PiB\", such as \"48MiB\"";
         // More than 1 PiB is a typing error, or an overflow in the parser.
-        let found = self.parsed(key, ALLOWED, |value| {
+        let bytes = self.parsed(key, ALLOWED, |value| {
             within(size_bytes(value)?, 1..=1 << 50)
         });
-        found.unwrap_or(default)
+        bytes.unwrap_or(default)
     }
 
     /// A value of `choices`, or `default`.
@@ -452,11 +455,12 @@ impl<'d> Section<'d> {
         choices: &[(&str, T)],
     ) -> T {
         let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
-        let found = self.parsed(key, &names.join(" or "), |value| {
-            let found = bare(value)?;
-            choices.iter().find(|(name, _)| *name == found)
+
+        let chosen = self.parsed(key, &names.join(" or "), |value| {
+            let written = as_choice_name(value)?;
+            choices.iter().find(|(name, _)| *name == written)
         });
-        found.map_or(default, |(_, choice)| *choice)
+        chosen.map_or(default, |(_, choice)| *choice)
     }
 
     /// The value of `key`, if the key exists. Records a fault if `parse` refuses the value.
@@ -487,41 +491,40 @@ impl<'d> Section<'d> {
 
     /// Records a fault of `key` at its value, or at the table if the default causes the fault.
     pub(super) fn report_at_value(&self, key: &str, message: &str) {
-        self.report(
-            key,
-            self.lookup(key).map_or(self.at, |value| value.span().start),
-            message,
-        );
+        let at = self.lookup(key).map_or(self.at, |value| value.span().start);
+        self.report(key, at, message);
     }
 
     /// Records `message` for each key that nobody has read yet, in place of the message for an
     /// unknown key.
     pub(super) fn refuse_others(&self, message: &str) {
         let Some(table) = self.table else { return };
+
         for (name, _) in table.iter() {
-            let found: &str = name.get_ref();
-            let is_known = self.known.borrow().contains(&found);
+            let key: &str = name.get_ref();
+            let is_known = self.known.borrow().contains(&key);
             if !is_known {
-                self.report(found, name.span().start, message);
+                self.report(key, name.span().start, message);
             }
         }
-        self.known.borrow_mut().push(MUTE);
+        self.is_muted.set(true);
     }
 
     /// Records unknown keys. Call this after reading all known keys.
     pub(super) fn finish(self) {
         let known = self.known.borrow();
         let Some(table) = self.table else { return };
+
         for (name, _) in table.iter() {
-            let found: &str = name.get_ref();
-            if known.contains(&found) || known.contains(&MUTE) {
+            let key: &str = name.get_ref();
+            if known.contains(&key) || self.is_muted.get() {
                 continue;
             }
-            let message = match nearest(found, &known) {
+            let message = match nearest(key, &known) {
                 Some(near) => format!("unknown key; did you mean {near}?"),
                 None => format!("unknown key; allowed here: {}", known.join(", ")),
             };
-            self.report(found, name.span().start, &message);
+            self.report(key, name.span().start, &message);
         }
     }
 
@@ -556,20 +559,18 @@ impl<'d> Section<'d> {
     }
 }
 
-/// Marks a section whose type is wrong, or whose other keys are refused. No real key is empty.
-const MUTE: &str = "";
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(24 * 86_400);
 
-fn within<F, T: TryFrom<F> + PartialOrd>(found: F, range: RangeInclusive<T>) -> Option<T> {
-    T::try_from(found)
+fn within<F, T: TryFrom<F> + PartialOrd>(number: F, range: RangeInclusive<T>) -> Option<T> {
+    T::try_from(number)
         .ok()
-        .filter(|found| range.contains(found))
+        .filter(|number| range.contains(number))
 }
 
 fn integer(value: &DeValue<'_>) -> Option<i64> {
-    let found = value.as_integer()?;
-    i64::from_str_radix(found.as_str(), found.radix()).ok()
+    let number = value.as_integer()?;
+    i64::from_str_radix(number.as_str(), number.radix()).ok()
 }
 
 fn size_bytes(value: &DeValue<'_>) -> Option<u64> {
@@ -584,27 +585,27 @@ fn size_bytes(value: &DeValue<'_>) -> Option<u64> {
 }
 
 /// A text with its quotes, or a plain number: `1` and `"1"` are different choices.
-fn bare(value: &DeValue<'_>) -> Option<String> {
+fn as_choice_name(value: &DeValue<'_>) -> Option<String> {
     match value.as_str() {
         Some(text) => Some(format!("\"{text}\"")),
         None => integer(value).map(|number| number.to_string()),
     }
 }
 
-/// The known key that is most similar to `found`.
-fn nearest<'k>(found: &str, known: &[&'k str]) -> Option<&'k str> {
+/// The known key that is most similar to `unknown`.
+fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
     const ALIKE: f64 = 0.8;
+    let likeness = |name: &str| {
+        let by_edits = strsim::normalized_damerau_levenshtein(unknown, name);
+        let by_common_start = strsim::jaro_winkler(unknown, name) - 0.1;
+        by_edits.max(by_common_start)
+    };
+
     known
         .iter()
-        .map(|name| {
-            (
-                strsim::normalized_damerau_levenshtein(found, name)
-                    .max(strsim::jaro_winkler(found, name) - 0.1),
-                *name,
-            )
-        })
+        .map(|name| (likeness(name), *name))
         .filter(|(likeness, _)| *likeness >= ALIKE)
-        .max_by(|left, right| left.0.total_cmp(&right.0))
+        .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, name)| name)
 }
 

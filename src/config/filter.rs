@@ -6,13 +6,16 @@ use std::sync::Arc;
 use regex::Regex;
 use truemirror_domain::topics::prefix::TopicPrefix;
 
+/// A pattern that is no regular expression. Its text is one line.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[error("{}", reason(.0))]
+pub struct PatternError(regex::Error);
+
 /// A list of regular expressions, each of which must match a whole name.
 #[derive(Clone, Default)]
 pub struct NamePatterns {
     /// Shared, because many tasks of a mirror have a clone.
     compiled: Arc<Compiled>,
-    /// The patterns are for the names of originals, and callers have the names of copies.
-    prefix: TopicPrefix,
 }
 
 #[derive(Clone, Default)]
@@ -40,23 +43,25 @@ const ANY_REST: u8 = 0xff;
 const LONGEST_SIMPLE: usize = 512;
 
 impl NamePatterns {
-    /// Adds one pattern. The error is the fault in one line.
-    pub fn push(&mut self, pattern: &str) -> Result<(), String> {
+    /// Adds one pattern.
+    pub fn push(&mut self, pattern: &str) -> Result<(), PatternError> {
         let compiled = Arc::make_mut(&mut self.compiled);
         let text = Arc::<str>::from(pattern);
+
         if let Some(symbols) = symbols(pattern) {
             let text = Arc::clone(&text);
             let at = compiled
                 .simple
-                .partition_point(|one| one.symbols <= symbols);
+                .partition_point(|simple| simple.symbols <= symbols);
             compiled.simple.insert(at, Simple { symbols, text });
         } else {
             // Parse the pattern alone first: between the parentheses below, the broken pattern
             // `a)|(b` would be valid.
-            Regex::new(pattern).map_err(|error| reason(&error))?;
-            let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?;
+            Regex::new(pattern).map_err(PatternError)?;
+            let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(PatternError)?;
             compiled.regexes.push((Arc::clone(&text), whole));
         }
+
         compiled.texts.push(text);
         Ok(())
     }
@@ -67,25 +72,15 @@ impl NamePatterns {
     }
 
     /// The patterns that match the whole of `name`, as they were written, in any order.
-    #[doc(hidden)]
     pub fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
-        let is_of_mirror = self.prefix.original(name).is_some();
-        let name = self.prefix.at_source(name);
-        let mut found = Vec::new();
-        search(&self.compiled.simple, 0, name, &mut found);
-        let regexes = self.compiled.regexes.iter();
-        let others = regexes.filter(move |(_, regex)| regex.is_match(name));
-        found
-            .into_iter()
-            .chain(others.map(|(text, _)| &**text))
-            .filter(move |_| is_of_mirror)
-    }
+        let mut simple_matches = Vec::new();
+        search(&self.compiled.simple, 0, name, &mut simple_matches);
 
-    pub(crate) fn with_prefix(self, prefix: &TopicPrefix) -> Self {
-        Self {
-            prefix: prefix.clone(),
-            ..self
-        }
+        let regexes = self.compiled.regexes.iter();
+        let regex_matches = regexes.filter(move |(_, regex)| regex.is_match(name));
+        simple_matches
+            .into_iter()
+            .chain(regex_matches.map(|(text, _)| &**text))
     }
 
     /// The patterns as they were written.
@@ -99,9 +94,11 @@ fn symbols(pattern: &str) -> Option<Vec<u8>> {
     if pattern.len() > LONGEST_SIMPLE {
         return None;
     }
+
     let is_literal = |c: u8| c.is_ascii() && !regex_syntax::is_meta_character(char::from(c));
     let mut symbols = Vec::with_capacity(pattern.len());
     let mut rest = pattern.as_bytes();
+
     loop {
         let (symbol, after) = match rest {
             [] => return Some(symbols),
@@ -118,32 +115,36 @@ fn symbols(pattern: &str) -> Option<Vec<u8>> {
 
 /// Adds the patterns whose symbols from `at` on match `rest`. The patterns are sorted and have the
 /// same symbols before `at`, so each character narrows them by binary search.
-fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, found: &mut Vec<&'p str>) {
+fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, matches: &mut Vec<&'p str>) {
     if patterns.is_empty() {
         return;
     }
-    let with = |symbol: Option<u8>| -> &'p [Simple] {
-        let start = patterns.partition_point(|one| one.symbols.get(at).copied() < symbol);
-        let end = patterns.partition_point(|one| one.symbols.get(at).copied() <= symbol);
+
+    let with_symbol = |symbol: Option<u8>| -> &'p [Simple] {
+        let start = patterns.partition_point(|simple| simple.symbols.get(at).copied() < symbol);
+        let end = patterns.partition_point(|simple| simple.symbols.get(at).copied() <= symbol);
         patterns.get(start..end).unwrap_or_default()
     };
-    let prefixes = with(Some(ANY_REST));
+
+    let prefixes = with_symbol(Some(ANY_REST));
     if !prefixes.is_empty() && !rest.contains('\n') {
-        found.extend(prefixes.iter().map(|one| &*one.text));
+        matches.extend(prefixes.iter().map(|simple| &*simple.text));
     }
+
     let mut chars = rest.chars();
     let Some(c) = chars.next() else {
-        found.extend(with(None).iter().map(|one| &*one.text));
+        matches.extend(with_symbol(None).iter().map(|simple| &*simple.text));
         return;
     };
+
     let itself = u8::try_from(c).ok().filter(u8::is_ascii);
     let any = (c != '\n').then_some(ANY_CHAR);
     for symbol in [itself, any].into_iter().flatten() {
         search(
-            with(Some(symbol)),
+            with_symbol(Some(symbol)),
             at.saturating_add(1),
             chars.as_str(),
-            found,
+            matches,
         );
     }
 }
@@ -156,15 +157,13 @@ impl fmt::Debug for NamePatterns {
 
 impl PartialEq for NamePatterns {
     fn eq(&self, other: &Self) -> bool {
-        self.texts().eq(other.texts()) && self.prefix == other.prefix
+        self.texts().eq(other.texts())
     }
 }
 
 impl Eq for NamePatterns {}
 
-/// The topics or groups of a mirror: names that match `include` and not `exclude`.
-///
-/// Callers that list topics also leave out the internal topics of a cluster.
+/// The names that match `include` and not `exclude`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameFilter {
     /// Names to include.
@@ -176,30 +175,60 @@ pub struct NameFilter {
 impl NameFilter {
     /// True if the filter selects `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.include.matches(name) && !self.exclude.matches(name) && !self.closes_ring(name)
+        self.include.matches(name) && !self.exclude.matches(name)
+    }
+}
+
+/// The topics of a mirror. The patterns are for the names at the source, but the methods take the
+/// names of the copies, which begin with the prefix.
+///
+/// Callers that list topics also leave out the internal topics of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicFilter {
+    /// Topics to include.
+    pub include: NamePatterns,
+    /// Topics to leave out. Wins over `include`.
+    pub exclude: NamePatterns,
+    /// The text in front of the name of each copy.
+    pub prefix: TopicPrefix,
+}
+
+impl TopicFilter {
+    /// True if the mirror makes this copy.
+    pub fn matches(&self, copy: &str) -> bool {
+        self.patterns_select(copy) && !self.closes_ring(copy)
     }
 
-    #[doc(hidden)]
-    pub fn prefix(&self) -> &TopicPrefix {
-        &self.include.prefix
+    /// True if `include` matches the original of `copy`, and `exclude` does not.
+    pub fn patterns_select(&self, copy: &str) -> bool {
+        let Some(original) = self.prefix.original(copy) else {
+            return false;
+        };
+        self.include.matches(original) && !self.exclude.matches(original)
+    }
+
+    /// The patterns of `include` that match the original of `copy`.
+    pub fn matching_includes<'f>(&'f self, copy: &'f str) -> impl Iterator<Item = &'f str> {
+        let original = self.prefix.original(copy);
+        original
+            .into_iter()
+            .flat_map(|original| self.include.matching(original))
     }
 
     /// See [`TopicPrefix::closes_ring`]. A topic that `include` has by its name cannot grow without
-    /// end.
-    #[doc(hidden)]
-    pub fn closes_ring(&self, name: &str) -> bool {
-        self.prefix().closes_ring(name)
-            && !self
-                .include
-                .matching(name)
-                .any(|text| text.replace('\\', "") == self.prefix().at_source(name))
+    /// end, so it closes no ring.
+    pub fn closes_ring(&self, copy: &str) -> bool {
+        let is_its_name = |pattern: &str| pattern.replace('\\', "") == self.prefix.at_source(copy);
+        self.prefix.closes_ring(copy) && !self.matching_includes(copy).any(is_its_name)
     }
 
-    /// True if the filter selects both names with the same pattern.
-    #[doc(hidden)]
-    pub fn selects_together(&self, one: &str, other: &str) -> bool {
-        let is_of_other = |text: &str| self.include.matching(other).any(|its| its == text);
-        self.matches(one) && self.matches(other) && self.include.matching(one).any(is_of_other)
+    /// True if the filter selects both copies with the same pattern.
+    pub fn selects_together(&self, first: &str, second: &str) -> bool {
+        let matches_second =
+            |pattern: &str| self.matching_includes(second).any(|other| other == pattern);
+        self.matches(first)
+            && self.matches(second)
+            && self.matching_includes(first).any(matches_second)
     }
 }
 
@@ -208,6 +237,7 @@ fn reason(error: &regex::Error) -> String {
     let text = error.to_string();
     let last = text.lines().last().unwrap_or_default().trim();
     let reason = last.strip_prefix("error: ").unwrap_or(last);
+
     let hint = if reason.contains("look-ahead") {
         "; list the names to leave out under exclude"
     } else if reason.contains("repetition operator missing expression") {
@@ -233,9 +263,10 @@ mod tests {
 
     #[test]
     fn two_names_are_selected_together_only_by_a_single_pattern() {
-        let filter = NameFilter {
+        let filter = TopicFilter {
             include: patterns(&["orders", "stock", "pay-.*"]),
             exclude: patterns(&["pay-test"]),
+            prefix: TopicPrefix::default(),
         };
         assert!(filter.selects_together("pay-eu", "pay-us"));
         assert!(!filter.selects_together("pay-eu", "pay-test"));
@@ -307,7 +338,7 @@ mod tests {
     fn broken_patterns_are_refused_in_one_line() {
         for pattern in ["(", "a)|(b", "*", "[z-a]", "(?x)a # b"] {
             let mut patterns = NamePatterns::default();
-            let error = patterns.push(pattern).unwrap_err();
+            let error = patterns.push(pattern).unwrap_err().to_string();
             assert!(
                 !error.is_empty() && !error.contains('\n'),
                 "{pattern}: {error:?}"
@@ -322,7 +353,10 @@ mod tests {
             ("(?!__).*", "under exclude"),
             ("(?<!x)y", "under exclude"),
         ] {
-            let error = NamePatterns::default().push(pattern).unwrap_err();
+            let error = NamePatterns::default()
+                .push(pattern)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(hint), "{pattern}: {error}");
         }
     }

@@ -9,14 +9,14 @@ use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
-use super::{AddedMirrorKeys, Config, FullConfig, Mirror, OnUnselected};
+use super::{Config, Mirror, OnUnselected};
 
 /// The upper half of each fingerprint. Versions 0.1.0 and 0.2.0 have 64 bits of another hash.
 const SCHEME: u64 = 0x746d_0001;
 
 /// False if a fingerprint is absent or of another scheme, as during an upgrade.
-pub fn are_known_to_differ(one: u64, other: u64) -> bool {
-    one >> 32 == other >> 32 && one != other
+pub fn are_known_to_differ(first: u64, second: u64) -> bool {
+    first >> 32 == second >> 32 && first != second
 }
 
 #[derive(Default)]
@@ -31,40 +31,102 @@ impl Checksum {
         }
     }
 
-    #[rustfmt::skip]
-    fn mirror(mut self, mirror: &Mirror, added: &AddedMirrorKeys) -> Self {
-        let Mirror { source, topics, groups, fetch, append, fill, policy, retry, .. } = mirror;
-        let AddedMirrorKeys { join_exclude, names: _, fence_standby, ignore_principals, start } = added;
-        self.add("prefix", Some(topics.filter.prefix().text()).filter(|text| !text.is_empty()));
-        self.add("start", match *start { Start::Earliest => None, Start::Latest => Some(-1), Start::Time(time) => Some(time) });
-        self.add("fence_standby", fence_standby.then_some(true));
-        self.add("ignore_principals", ignore_principals.texts());
+    /// The keys and their order are part of the fingerprint, which running processes and the state
+    /// topic have. So neither may change.
+    fn add_mirror(&mut self, mirror: &Mirror) {
+        self.add_later_keys(mirror);
+        self.add_selection(mirror);
+        self.add_numbers(mirror);
+        self.add_choices(mirror);
+    }
+
+    /// The keys that add nothing while they have their defaults.
+    fn add_later_keys(&mut self, mirror: &Mirror) {
+        let prefix = &mirror.topics.filter.prefix;
+        let start = match mirror.topics.start {
+            Start::Earliest => None,
+            Start::Latest => Some(-1),
+            Start::Time(time) => Some(time),
+        };
+
+        self.add("prefix", (!prefix.is_empty()).then(|| prefix.text()));
+        self.add("start", start);
+        self.add("fence_standby", mirror.policy.fence_standby.then_some(true));
+        self.add("ignore_principals", mirror.acls.ignore_principals.texts());
+    }
+
+    fn add_selection(&mut self, mirror: &Mirror) {
+        let Mirror {
+            source,
+            topics,
+            groups,
+            ..
+        } = mirror;
+
         self.add("name", [&mirror.name]);
         self.add("pair", &mirror.pair);
         self.add("servers", &source.bootstrap_servers);
         self.add("cluster_id", &source.cluster_id);
+
         self.add("topics.include", topics.filter.include.texts());
         self.add("topics.exclude", topics.filter.exclude.texts());
         self.add("config_exclude", topics.config_exclude.texts());
-        self.add("join_exclude", join_exclude.texts());
+        self.add("join_exclude", topics.join_exclude.texts());
         self.add("groups.include", groups.filter.include.texts());
         self.add("groups.exclude", groups.filter.exclude.texts());
-        self.add("acls", mirror.acls.texts());
-        self.add("replicas", [topics.replication_factor, append.acks.number()]);
-        self.add("sizes", [fetch.max_bytes, fetch.partition_max_bytes, fetch.min_bytes]);
-        self.add("requests", [fetch.fetchers_per_broker, append.max_in_flight]);
+        self.add("acls", mirror.acls.filter.texts());
+    }
+
+    fn add_numbers(&mut self, mirror: &Mirror) {
+        let Mirror {
+            fetch,
+            append,
+            fill,
+            retry,
+            ..
+        } = mirror;
+        let replicas = [mirror.topics.replication_factor, append.acks.number()];
+        let sizes = [fetch.max_bytes, fetch.partition_max_bytes, fetch.min_bytes];
+        let requests = [fetch.fetchers_per_broker, append.max_in_flight];
+        let times = [
+            mirror.metadata_refresh_interval,
+            mirror.groups.interval,
+            fetch.max_wait,
+            fill.threshold,
+            retry.initial,
+            retry.max,
+        ];
+
+        self.add("replicas", replicas);
+        self.add("sizes", sizes);
+        self.add("requests", requests);
         self.add("fetch.rate", fetch.max_bytes_per_second);
         self.add("append.rate", append.max_bytes_per_second);
         self.add("limits", [fill.prefix_limit, retry.max_attempts.into()]);
-        let times = [mirror.metadata_refresh_interval, groups.interval, fetch.max_wait, fill.threshold, retry.initial, retry.max];
         self.add("times", times.map(|time| time.as_nanos()));
-        self.add("switches", [groups.sync, mirror.quotas.sync, fetch.has_fixed_sizes, append.back_off, policy.rescue]);
+    }
+
+    /// A choice enters as flags, because the name of a variant may change.
+    fn add_choices(&mut self, mirror: &Mirror) {
+        let policy = &mirror.policy;
+        let switches = [
+            mirror.groups.sync,
+            mirror.quotas.sync,
+            mirror.fetch.has_fixed_sizes,
+            mirror.append.back_off,
+            policy.rescue,
+        ];
+        let keeps_unselected = mirror.topics.on_unselected == OnUnselected::Keep;
+        let method = [Method::Append, Method::Takeover].map(|method| method == mirror.fill.method);
+        let on_divergence = [OnDivergence::Fail, OnDivergence::Recreate]
+            .map(|reaction| reaction == policy.on_divergence);
+
+        self.add("switches", switches);
         self.add("read_only", [mirror.read_only == ReadOnlyPolicy::Acl]);
-        self.add("on_unselected", [topics.on_unselected == OnUnselected::Keep]);
+        self.add("on_unselected", [keeps_unselected]);
         self.add("on_gap", [policy.on_gap == OnGap::Fail]);
-        self.add("method", [Method::Append, Method::Takeover].map(|one| one == fill.method));
-        self.add("on_divergence", [OnDivergence::Fail, OnDivergence::Recreate].map(|one| one == policy.on_divergence));
-        self
+        self.add("method", method);
+        self.add("on_divergence", on_divergence);
     }
 
     fn fingerprint(self) -> u64 {
@@ -72,36 +134,24 @@ impl Checksum {
     }
 }
 
-impl FullConfig {
-    /// A fingerprint of all mirrors: processes that share work should have the same.
-    pub fn fingerprint(&self) -> u64 {
-        let add =
-            |sum: Checksum, mirror: &Mirror| sum.mirror(mirror, &self.added_keys(&mirror.name));
-        self.mirrors
-            .iter()
-            .fold(Checksum::default(), add)
-            .fingerprint()
-    }
-
-    /// The fingerprint of one mirror for its record in the state topic.
-    pub fn fingerprint_of(&self, mirror: &Mirror) -> i64 {
-        let sum = Checksum::default().mirror(mirror, &self.added_keys(&mirror.name));
-        sum.fingerprint().cast_signed()
-    }
-}
-
 impl Config {
     /// A fingerprint of all mirrors: processes that share work should have the same.
     pub fn fingerprint(&self) -> u64 {
-        FullConfig::from(self.clone()).fingerprint()
+        let mut checksum = Checksum::default();
+        for mirror in &self.mirrors {
+            checksum.add_mirror(mirror);
+        }
+        checksum.fingerprint()
     }
 }
 
 impl Mirror {
-    /// The fingerprint of one mirror. Never 0, which means unknown.
+    /// The fingerprint of one mirror, for its record in the state topic. Never 0, which means
+    /// unknown.
     pub fn fingerprint(&self) -> i64 {
-        let sum = Checksum::default().mirror(self, &AddedMirrorKeys::default());
-        sum.fingerprint().cast_signed()
+        let mut checksum = Checksum::default();
+        checksum.add_mirror(self);
+        checksum.fingerprint().cast_signed()
     }
 }
 
@@ -111,12 +161,12 @@ mod tests {
 
     use super::*;
 
-    fn config(keys: &str) -> FullConfig {
+    fn config(keys: &str) -> Config {
         let text = format!(
             "destination.bootstrap_servers = ['d:1']\n[[mirror]]\nname = \
              'm'\nsource.bootstrap_servers = ['s:1']\ntopics.include = ['t']\n{keys}"
         );
-        FullConfig::parse("test", &text).unwrap()
+        Config::parse("test", &text, None).unwrap()
     }
 
     #[test]

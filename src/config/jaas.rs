@@ -25,15 +25,17 @@ impl Jaas {
         let (module, rest) = word(text)?;
         let (flag, mut rest) = word(rest)?;
         let flags = ["required", "requisite", "sufficient", "optional"];
-        if !flags.iter().any(|one| one.eq_ignore_ascii_case(flag)) {
+        if !flags.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
             return None;
         }
+
         let mut options = BTreeMap::new();
         while let Some((name, behind)) = word(rest) {
             let (value, behind) = value(skip(skip(behind).strip_prefix('=')?))?;
             options.insert(name.to_owned(), value);
             rest = behind;
         }
+
         let rest = skip(rest);
         let is_end = skip(rest.strip_prefix(';').unwrap_or(rest)).is_empty();
         is_end.then(|| Self {
@@ -76,9 +78,10 @@ fn value(text: &str) -> Option<(Zeroizing<String>, &str)> {
         // The quotes of a word processor would become a part of the password.
         return (!bare.contains(['"', '\'', '“', '”', '„', '‘', '’'])).then_some((value, behind));
     }
+
     loop {
         let character = match rest.next()? {
-            found if found == quote => return Some((value, rest.as_str())),
+            end if end == quote => return Some((value, rest.as_str())),
             '\\' => match rest.next()? {
                 'a' => '\x07',
                 'b' => '\x08',

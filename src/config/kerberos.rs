@@ -3,15 +3,20 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
 use crate::client_settings::Settings;
 use crate::document::Section;
-use crate::{Location, Login, Sasl, SecretSource};
 
-const SERVICE: &str = "kafka";
+const DEFAULT_SERVICE: &str = "kafka";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A principal, and the keytab with its keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KerberosLogin {
+    pub principal: String,
+    pub keytab: Keytab,
+}
+
+/// A keytab, and where its keys get tickets for the brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keytab {
     pub file: PathBuf,
     /// The first part of the brokers' principals.
@@ -20,52 +25,41 @@ pub struct Keytab {
     pub kdcs: Vec<String>,
 }
 
-impl Keytab {
-    /// [`Sasl`] is released, and has no variant for Kerberos. So the keytab stands in the place of
-    /// a password.
-    fn login(self, username: String) -> Sasl {
-        Sasl::Plain(Login {
-            username,
-            password: SecretSource::File(Location::Keytab(self).into_path()),
-        })
-    }
-}
+/// Reads the `kerberos_*` keys. They are faults unless the mechanism `is_gssapi`.
+pub(crate) fn from_table(section: &Section<'_>, is_gssapi: bool) -> Option<KerberosLogin> {
+    const NEEDS_GSSAPI: &str = "has no effect without sasl_mechanism = \"GSSAPI\"";
 
-pub(crate) fn from_table(section: &Section<'_>, is_chosen: bool) -> Option<Sasl> {
-    if is_chosen {
+    if is_gssapi {
         section.require("kerberos_principal", "\"truemirror@EXAMPLE.ORG\"");
         section.require(
             "kerberos_keytab_file",
             "\"/etc/truemirror/truemirror.keytab\"",
         );
     }
-    section.only_if(
-        is_chosen,
-        "has no effect without sasl_mechanism = \"GSSAPI\"",
-        || {
-            let principal = section.optional_text("kerberos_principal");
-            let file = section.optional_text("kerberos_keytab_file");
-            let service = section.text("kerberos_service_name", SERVICE).text;
-            let kdcs = section
-                .texts("kerberos_kdcs", &[])
-                .into_iter()
-                .map(|one| one.text)
-                .collect();
-            Some(
-                Keytab {
-                    file: file?.text.into(),
-                    service,
-                    kdcs,
-                }
-                .login(principal?.text),
-            )
-        },
-    )?
+    section.only_if(is_gssapi, NEEDS_GSSAPI, || read_keys(section))?
 }
 
-pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<Sasl> {
+fn read_keys(section: &Section<'_>) -> Option<KerberosLogin> {
+    let principal = section.optional_text("kerberos_principal");
+    let file = section.optional_text("kerberos_keytab_file");
+    let service = section.text("kerberos_service_name", DEFAULT_SERVICE).text;
+    let kdcs = section.texts("kerberos_kdcs", &[]);
+
+    Some(KerberosLogin {
+        principal: principal?.text,
+        keytab: Keytab {
+            file: file?.text.into(),
+            service,
+            kdcs: kdcs.into_iter().map(|kdc| kdc.text).collect(),
+        },
+    })
+}
+
+pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLogin> {
     const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror \
                           reads no ticket cache and no JAAS file";
+
+    // These options of Java's login module change nothing for a login with a keytab.
     for option in [
         "useKeyTab",
         "storeKey",
@@ -78,16 +72,20 @@ pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<Sasl> {
     ] {
         settings.take(&[&format!("jaas:{option}")]);
     }
+
     let service = settings.take(&["sasl.kerberos.service.name", "jaas:serviceName"]);
     let file = settings.require(&["sasl.kerberos.keytab", "jaas:keyTab"], REMEDY);
     let principal = settings.require(&["sasl.kerberos.principal", "jaas:principal"], REMEDY);
-    let service = service.as_ref().map_or(SERVICE, |one| &one.text).to_owned();
-    Some(
-        Keytab {
+    let service = service
+        .as_ref()
+        .map_or(DEFAULT_SERVICE, |service| &service.text);
+
+    Some(KerberosLogin {
+        principal: principal?.text.as_str().to_owned(),
+        keytab: Keytab {
             file: file?.text.trim_start_matches("file:").into(),
-            service,
+            service: service.to_owned(),
             kdcs: Vec::new(),
-        }
-        .login(principal?.text.as_str().to_owned()),
-    )
+        },
+    })
 }

@@ -1,7 +1,6 @@
 //! The keys of the file with their defaults and checks, table by table. Must not read the file
 //! itself.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,66 +13,76 @@ use truemirror_domain::records::align::OnGap;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::types::LONGEST_NAME;
 
+use super::address::read_advertised;
 use super::document::{Section, Text};
-use super::security::{path, read_security, read_server_tls, secret};
+use super::security_keys::{
+    read_path, read_secret_source, read_security, read_server_identity, read_server_tls,
+};
 use super::servers::read_servers;
 use super::takeover::read_takeover;
+use super::topics::{Surroundings, read_patterns, read_topics};
 use super::{
-    Acks, AclFilter, AddedMirrorKeys, Append, Config, Connection, Destination, Fetch, Fill,
-    FullConfig, Group, Groups, Http, Limits, Listener, Log, LogFormat, Mirror, NameFilter,
-    OnUnselected, Policy, Quotas, Source, State, Verify, read_advertised,
+    Acks, AclFilter, Acls, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups,
+    Http, Limits, Listener, Log, LogFormat, Mirror, NameFilter, Policy, Quotas, ServerTls, Source,
+    State, TopicFilter, Verify,
 };
-use crate::topics::{read_patterns, read_topics};
 
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
 
 /// Reads every table. If a fault was recorded, the value is meaningless.
-pub(super) fn read(root: &Section<'_>) -> FullConfig {
-    let (destination, destination_name) = root.read("destination", |table| {
-        (read_destination(table), read_cluster_name(table))
-    });
+pub(super) fn read(root: &Section<'_>) -> Config {
+    let destination = root.read("destination", read_destination);
     let listener = root.read("listener", read_listener);
     let http = root.read("http", |http| read_http(http, &listener));
     let state = root.read("state", read_state);
     let group = root.read("group", read_group);
     let peers = root.read("peers", |peers| peers.read("security", read_security));
-    let limits = root.section("limits");
-    let memory_bytes = limits.memory("memory", 48 << 20);
-    let connections = limits.integer(
-        "connections",
-        256,
-        2..=65_536,
-        "a whole number from 2 to 65536",
-    );
-    let request_max_bytes = read_request_max_bytes(&limits);
+
+    // This table stays open, because its memory is checked against the mirrors.
+    let limits_table = root.section("limits");
+    let limits = read_limits(&limits_table);
     let verify = root.read("verify", read_verify);
     let log = root.read("log", read_log);
-    let mut mirrors: Vec<Mirror> = Vec::new();
-    let sections = root.sections("mirror");
-    if !root.has("mirror") || (sections.is_empty() && root.is_empty_list("mirror")) {
-        root.report_at_value(
-            "mirror",
-            "no mirror is configured; there must be at least one table [[mirror]]",
-        );
+
+    let mirrors = read_mirrors(root, &destination, &state.topic);
+    check_memory(&limits_table, limits.memory_bytes, &mirrors);
+    limits_table.finish();
+
+    Config {
+        destination,
+        listener,
+        http,
+        state,
+        group,
+        peers,
+        limits,
+        verify,
+        log,
+        mirrors,
+        site: None,
+        other_site: None,
+        first_active: None,
     }
-    let mut largest_fetch_bytes = 0;
-    let mut added = BTreeMap::new();
-    for section in sections {
-        let mut keys = AddedMirrorKeys {
-            names: [None, destination_name.clone()],
-            ..AddedMirrorKeys::default()
-        };
-        let mirror = read_mirror(&section, &destination, &state.topic, &mirrors, &mut keys);
-        if keys.fence_standby && mirror.pair.is_none() {
-            section.report_at_value("policy", "fence_standby needs the key pair in [[mirror]]");
-        }
-        added.insert(mirror.name.clone(), keys);
-        section.finish();
-        largest_fetch_bytes =
-            largest_fetch_bytes.max(usize::try_from(mirror.fetch.max_bytes).unwrap_or(0));
-        mirrors.push(mirror);
+}
+
+fn read_limits(section: &Section<'_>) -> Limits {
+    Limits {
+        memory_bytes: section.memory("memory", 48 << 20),
+        connections: section.integer(
+            "connections",
+            256,
+            2..=65_536,
+            "a whole number from 2 to 65536",
+        ),
+        request_max_bytes: read_request_max_bytes(section),
     }
+}
+
+fn check_memory(limits: &Section<'_>, memory_bytes: usize, mirrors: &[Mirror]) {
+    let fetch_bytes = |mirror: &Mirror| usize::try_from(mirror.fetch.max_bytes).unwrap_or(0);
+    let largest_fetch_bytes = mirrors.iter().map(fetch_bytes).max().unwrap_or(0);
+
     if memory_bytes < largest_fetch_bytes {
         let message = format!(
             "{memory_bytes} bytes are less than a mirror.fetch.max_bytes of \
@@ -81,29 +90,27 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
         );
         limits.report_at_value("memory", &message);
     }
-    limits.finish();
-    let released = Config {
-        destination,
-        listener,
-        http,
-        state,
-        group,
-        peers,
-        limits: Limits {
-            memory_bytes,
-            connections,
-            request_max_bytes,
-        },
-        verify,
-        log,
-        mirrors,
-    };
-    FullConfig {
-        released,
-        added,
-        other_site: None,
-        first_active: None,
+}
+
+fn read_mirrors(root: &Section<'_>, destination: &Destination, state_topic: &str) -> Vec<Mirror> {
+    let sections = root.sections("mirror");
+    if !root.has("mirror") || (sections.is_empty() && root.is_empty_list("mirror")) {
+        root.report_at_value(
+            "mirror",
+            "no mirror is configured; there must be at least one table [[mirror]]",
+        );
     }
+
+    let mut mirrors = Vec::new();
+    for section in sections {
+        let mirror = read_mirror(&section, destination, state_topic, &mirrors);
+        if mirror.policy.fence_standby && mirror.pair.is_none() {
+            section.report_at_value("policy", "fence_standby needs the key pair in [[mirror]]");
+        }
+        section.finish();
+        mirrors.push(mirror);
+    }
+    mirrors
 }
 
 fn read_cluster_name(section: &Section<'_>) -> Option<String> {
@@ -120,6 +127,7 @@ fn read_destination(section: &Section<'_>) -> Destination {
         "the node.id of a broker, a whole number from 0",
     );
     let security = section.read("security", read_security);
+
     Destination {
         broker_id: Some(broker_id).filter(|id| *id >= 0),
         bootstrap_servers: read_servers(section, SERVERS, SERVERS_EXAMPLE, &security)
@@ -134,6 +142,7 @@ fn read_destination(section: &Section<'_>) -> Destination {
         },
         security,
         takeover: section.read("takeover", read_takeover),
+        name: read_cluster_name(section),
     }
 }
 
@@ -148,27 +157,29 @@ fn read_verify(section: &Section<'_>) -> Verify {
 /// The upper limit is Kafka's own `socket.request.max.bytes`.
 fn read_request_max_bytes(limits: &Section<'_>) -> usize {
     const KEY: &str = "request_max_bytes";
-    let found = limits.memory(KEY, 1 << 20);
-    if !(16 << 10..=100 << 20).contains(&found) {
-        let message = format!("found {found} bytes, allowed: from \"16KiB\" to \"100MiB\"");
+    let bytes = limits.memory(KEY, 1 << 20);
+    if !(16 << 10..=100 << 20).contains(&bytes) {
+        let message = format!("found {bytes} bytes, allowed: from \"16KiB\" to \"100MiB\"");
         limits.report_at_value(KEY, &message);
     }
-    found
+    bytes
 }
 
 fn read_listener(section: &Section<'_>) -> Listener {
     let insecure = section.flag("insecure", false);
-    let tls = section.read("tls", |tls| read_server_tls(tls, true));
+    let tls = section.read("tls", read_server_tls);
     let users_file = section.read("sasl", |sasl| {
         if sasl.is_there() {
             sasl.require("users_file", "\"/etc/truemirror/users.toml\"");
         }
-        path(sasl, "users_file")
+        read_path(sasl, "users_file")
     });
+
     let logs_in =
         users_file.is_some() || tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
     let may_expose = insecure || (tls.is_some() && logs_in);
     let remedy = "[listener.tls] with a client_ca_file or with [listener.sasl]";
+
     let (bind, _) = read_bind(section, LISTENER_BIND, may_expose, remedy);
     let advertised = read_advertised(section);
     Listener {
@@ -182,8 +193,13 @@ fn read_listener(section: &Section<'_>) -> Listener {
 
 fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
     let insecure = section.flag("insecure", false);
-    let tls = section.read("tls", |tls| read_server_tls(tls, false));
-    let token = secret(section, "token_file", "token_env");
+    let identity = section.read("tls", read_server_identity);
+    let tls = identity.map(|identity| ServerTls {
+        identity,
+        client_ca_file: None,
+    });
+    let token = read_secret_source(section, "token_file", "token_env");
+
     let may_expose = insecure || (tls.is_some() && token.is_some());
     let remedy = "[http.tls] and a token_file";
     let (bind, at) = read_bind(section, HTTP_BIND, may_expose, remedy);
@@ -192,6 +208,7 @@ fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
             format!("{bind} is also the address of listener.bind, allowed: another address");
         section.report("bind", at, &message);
     }
+
     Http {
         bind,
         insecure,
@@ -217,6 +234,7 @@ fn read_bind(
         section.report("bind", text.at, &message);
         SocketAddr::from(([127, 0, 0, 1], 0))
     });
+
     if !bind.ip().is_loopback() && !may_expose {
         let message = format!(
             "other machines can reach {bind} without TLS and login, allowed: a loopback address, \
@@ -236,6 +254,7 @@ fn read_state(section: &Section<'_>) -> State {
         );
         section.report("topic", topic.at, &message);
     }
+
     State {
         topic: topic.text,
         partitions: section.integer("partitions", 50, 1..=1_000, "1 to 1000"),
@@ -261,9 +280,11 @@ fn read_log(section: &Section<'_>) -> Log {
         );
         section.report("level", level.at, &message);
     }
+
     let choices = [("\"text\"", LogFormat::Text), ("\"json\"", LogFormat::Json)];
     let format = section.choice("format", LogFormat::Text, &choices);
     let hide_records = section.flag("hide_records", false);
+
     Log {
         level: level.text,
         format,
@@ -275,6 +296,7 @@ fn read_log(section: &Section<'_>) -> Log {
 /// would silence the log.
 fn check_level(level: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
     if !level.contains('[') {
         for word in level
             .split(',')
@@ -286,6 +308,7 @@ fn check_level(level: &str) -> Result<(), String> {
             }
         }
     }
+
     EnvFilter::try_new(level)
         .map(drop)
         .map_err(|error| error.to_string())
@@ -302,26 +325,21 @@ fn read_mirror(
     destination: &Destination,
     state_topic: &str,
     earlier: &[Mirror],
-    added: &mut AddedMirrorKeys,
 ) -> Mirror {
     let name = section.required_text("name", "\"eu-to-us\"");
     if let Some(name) = &name {
         check_name(section, name, earlier);
     }
     let pair = read_pair(section, name.as_ref());
-    let mut topics = section.read("topics", |topics| {
-        read_topics(topics, state_topic, pair.is_some(), added)
-    });
-    // A stop turns the direction of a pair. A typing error in a pattern must not do that.
-    if pair.is_some() {
-        topics.on_unselected = OnUnselected::Keep;
-    }
-    let mut acls = section.read("acls", |acls| {
-        const KEY: &str = "ignore_principals";
-        added.ignore_principals = read_patterns(acls, KEY, acls.texts(KEY, &[]));
-        read_acls(acls)
-    });
-    acls.set_mirrored(topics.filter.clone());
+
+    let surroundings = Surroundings {
+        state_topic,
+        destination_name: destination.name.as_deref(),
+        is_paired: pair.is_some(),
+    };
+    let topics = section.read("topics", |topics| read_topics(topics, surroundings));
+    let acls = section.read("acls", |acls| read_acls(acls, &topics.filter));
+
     Mirror {
         pair,
         name: name.map_or_else(String::new, |name| name.text),
@@ -335,10 +353,7 @@ fn read_mirror(
                 ("\"acl\"", ReadOnlyPolicy::Acl),
             ],
         ),
-        source: section.read("source", |source| {
-            added.names[0] = read_cluster_name(source);
-            read_source(source, destination)
-        }),
+        source: section.read("source", |source| read_source(source, destination)),
         topics,
         groups: section.read("groups", read_groups),
         acls,
@@ -348,10 +363,7 @@ fn read_mirror(
         }),
         append: section.read("append", read_append),
         fill: section.read("fill", |fill| read_fill(fill, destination)),
-        policy: section.read("policy", |policy| {
-            added.fence_standby = policy.flag("fence_standby", false);
-            read_policy(policy, destination)
-        }),
+        policy: section.read("policy", |policy| read_policy(policy, destination)),
         retry: section.read("retry", read_retry),
     }
 }
@@ -368,6 +380,7 @@ pub fn is_topic_name(text: &str) -> bool {
 /// it.
 fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     let text = name.text.as_str();
+
     if !is_topic_name(text) {
         let message = format!(
             "found {text:?}, allowed: 1 to {LONGEST_NAME} of the characters a-z A-Z 0-9 . _ - but \
@@ -375,6 +388,7 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
         );
         section.report("name", name.at, &message);
     }
+
     if earlier.iter().any(|mirror| mirror.name == text) {
         section.report(
             "name",
@@ -399,8 +413,10 @@ fn read_pair(section: &Section<'_>, name: Option<&Text>) -> Option<String> {
 }
 
 fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
+    let name = read_cluster_name(section);
     let security = section.read("security", read_security);
     let servers = read_servers(section, SERVERS, SERVERS_EXAMPLE, &security);
+
     for (server, at) in &servers {
         if destination.bootstrap_servers.contains(server) {
             let message = format!(
@@ -410,9 +426,11 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
             section.report(SERVERS, *at, &message);
         }
     }
+
     Source {
+        name,
         bootstrap_servers: servers.into_iter().map(|(server, _)| server).collect(),
-        cluster_id: section.optional_text("cluster_id").map(|found| found.text),
+        cluster_id: section.optional_text("cluster_id").map(|id| id.text),
         security,
     }
 }
@@ -421,18 +439,30 @@ fn read_groups(section: &Section<'_>) -> Groups {
     Groups {
         sync: section.flag("sync", true),
         filter: NameFilter {
-            include: read_patterns(section, "include", section.texts("include", &[".*"])),
-            exclude: read_patterns(section, "exclude", section.texts("exclude", &[])),
+            include: read_patterns(section, "include", &[".*"]),
+            exclude: read_patterns(section, "exclude", &[]),
         },
         interval: section.duration("interval", Duration::from_secs(10)),
     }
 }
 
-fn read_acls(section: &Section<'_>) -> AclFilter {
+fn read_acls(section: &Section<'_>, mirrored: &TopicFilter) -> Acls {
+    let ignore_principals = read_patterns(section, "ignore_principals", &[]);
+    let mut filter = read_acl_filter(section);
+    filter.set_mirrored(mirrored.clone());
+
+    Acls {
+        filter,
+        ignore_principals,
+    }
+}
+
+fn read_acl_filter(section: &Section<'_>) -> AclFilter {
     const KEY: &str = "include";
     let mut filter = AclFilter::default();
     for text in section.texts(KEY, &[]) {
-        if let Err(mut reason) = filter.push(&text.text) {
+        if let Err(error) = filter.push(&text.text) {
+            let mut reason = error.to_string();
             if text.text.contains('=') && !text.text.contains(';') {
                 reason.push_str("; a principal with commas needs a list in brackets");
             }
@@ -462,6 +492,7 @@ fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
         1..=64,
         "a whole number from 1 to 64",
     );
+
     let fetch = Fetch {
         fetchers_per_broker: fetchers,
         max_bytes: section.size("max_bytes", 4 << 20),
@@ -471,6 +502,7 @@ fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
         max_wait: section.duration("max_wait", Duration::from_millis(500)),
         max_bytes_per_second: read_rate(section),
     };
+
     for (key, bytes) in [
         ("partition_max_bytes", fetch.partition_max_bytes),
         ("min_bytes", fetch.min_bytes),
@@ -483,6 +515,7 @@ fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
             section.report_at_value(key, &message);
         }
     }
+
     if fetch.max_wait >= request_timeout {
         let message = format!(
             "{} is not below destination.request_timeout ({}), allowed: less, because an idle \
@@ -499,6 +532,7 @@ fn read_append(section: &Section<'_>) -> Append {
     let allowed = format!("a whole number from 1 to {MAX_IN_FLIGHT}");
     let max_in_flight =
         section.integer("max_in_flight", MAX_IN_FLIGHT, 1..=MAX_IN_FLIGHT, &allowed);
+
     Append {
         acks: section.choice(
             "acks",
@@ -513,8 +547,8 @@ fn read_append(section: &Section<'_>) -> Append {
 
 /// `None` without a limit.
 fn read_rate(section: &Section<'_>) -> Option<usize> {
-    let found = section.memory("max_bytes_per_second", usize::MAX);
-    Some(found).filter(|bytes| *bytes != usize::MAX)
+    let rate = section.memory("max_bytes_per_second", usize::MAX);
+    Some(rate).filter(|bytes| *bytes != usize::MAX)
 }
 
 fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
@@ -536,6 +570,7 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
         ),
         threshold: section.duration_from_zero("threshold", THRESHOLD),
     };
+
     if fill.method == Method::Takeover && destination.takeover.is_none() {
         section.report_at_value(
             "method",
@@ -548,6 +583,7 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
 
 fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
     let policy = Policy {
+        fence_standby: section.flag("fence_standby", false),
         on_gap: section.choice(
             "on_gap",
             OnGap::Fill,
@@ -564,6 +600,7 @@ fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
         ),
         rescue: section.flag("rescue", true),
     };
+
     if policy.on_divergence == OnDivergence::Truncate && destination.takeover.is_none() {
         section.report_at_value(
             "on_divergence",
@@ -586,6 +623,7 @@ fn read_retry(section: &Section<'_>) -> RetryPolicy {
         max: section.duration("max", Duration::from_secs(300)),
         max_attempts: attempts,
     };
+
     if retry.max < retry.initial {
         let message = format!(
             "{} is below initial ({}), allowed: at least that",

@@ -4,6 +4,7 @@
 //! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
 
 mod acls;
+mod address;
 mod changes;
 mod client_properties;
 mod client_settings;
@@ -11,15 +12,16 @@ mod cloud;
 mod document;
 mod filter;
 mod fingerprint;
-mod full;
 mod jaas;
 mod kerberos;
 mod keys;
 mod lists;
+mod load;
 mod location;
 mod placeholders;
 mod properties;
 mod security;
+mod security_keys;
 mod servers;
 mod sites;
 mod takeover;
@@ -27,12 +29,8 @@ mod text;
 mod topics;
 mod variables;
 
-use std::fmt;
-use std::fs::File;
-use std::io::Read;
-use std::net::{Ipv6Addr, SocketAddr};
-use std::num::NonZeroU16;
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use truemirror_domain::address::Address;
@@ -40,34 +38,33 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::Method;
 use truemirror_domain::partition::retry::RetryPolicy;
 use truemirror_domain::records::align::OnGap;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
-pub use self::acls::AclFilter;
+pub use self::acls::{AclFilter, AclPatternError};
+pub use self::address::HostPortError;
 pub use self::changes::Changes;
 pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors};
-use self::document::{Document, Section};
-pub use self::filter::{NameFilter, NamePatterns};
+pub use self::filter::{NameFilter, NamePatterns, PatternError, TopicFilter};
 pub use self::fingerprint::are_known_to_differ;
-pub use self::full::{AddedMirrorKeys, FullConfig, tables_of};
-pub use self::kerberos::Keytab;
+pub use self::kerberos::{KerberosLogin, Keytab};
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
-pub use self::location::{Location, Property};
-pub use self::properties::{Properties, PropertiesError, read_limited, refuse_pipe};
+pub use self::load::tables_of_way_back;
+pub use self::location::{Location, Property, PropertyError, SecretSource};
+pub use self::properties::{
+    Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
+};
 pub use self::security::{
-    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
-    TokenOrigin,
+    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, TokenOrigin,
 };
 pub use self::servers::{Server, split_servers};
-pub use self::sites::{choose_site, chosen_site, way_back};
+pub use self::sites::way_back;
 pub use self::takeover::Takeover;
 pub use self::text::decode;
 pub use self::variables::{resolved, variable_remedy};
-
-/// The environment variable with the id of the broker beside this process. Processes beside several
-/// brokers can share one file.
-const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
 
 /// The whole configuration of one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,11 +89,37 @@ pub struct Config {
     pub log: Log,
     /// At least one mirror, their names all different.
     pub mirrors: Vec<Mirror>,
+    /// The site for which the file was read, if the operator chose one. A reload reads the file
+    /// for the same site.
+    pub site: Option<String>,
+    /// In the file of a pair: the name of the source.
+    pub other_site: Option<String>,
+    /// In the file of a pair: the name of the cluster that clients use at the first start. The file
+    /// calls it the source.
+    pub first_active: Option<String>,
+}
+
+impl Config {
+    /// The names of the clusters of `mirror`. A cluster without a name goes by its first bootstrap
+    /// server.
+    pub fn cluster_names(&self, mirror: &Mirror) -> BySide<String> {
+        let name_of = |name: &Option<String>, servers: &[Address]| {
+            let first_server = || servers.first().map(ToString::to_string);
+            name.clone().or_else(first_server).unwrap_or_default()
+        };
+
+        BySide {
+            source: name_of(&mirror.source.name, &mirror.source.bootstrap_servers),
+            destination: name_of(&self.destination.name, &self.destination.bootstrap_servers),
+        }
+    }
 }
 
 /// `[destination]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
+    /// The name of the cluster in messages, and of its site in the file of a pair.
+    pub name: Option<String>,
     /// At least one.
     pub bootstrap_servers: Vec<Address>,
     /// The broker on the host of this process: the process gets the partitions that this broker
@@ -237,8 +260,8 @@ pub struct Mirror {
     pub topics: Topics,
     /// `[mirror.groups]`
     pub groups: Groups,
-    /// `[mirror.acls]`: the ACLs to copy.
-    pub acls: AclFilter,
+    /// `[mirror.acls]`
+    pub acls: Acls,
     /// `[mirror.quotas]`
     pub quotas: Quotas,
     /// `[mirror.fetch]`
@@ -256,6 +279,8 @@ pub struct Mirror {
 /// `[mirror.source]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
+    /// The name of the cluster in messages, and of its site in the file of a pair.
+    pub name: Option<String>,
     /// At least one, and none of the destination's.
     pub bootstrap_servers: Vec<Address>,
     /// The expected cluster id of the source. Default: the id of the first contact.
@@ -267,14 +292,26 @@ pub struct Source {
 /// `[mirror.topics]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
-    /// The topics to mirror.
-    pub filter: NameFilter,
+    /// The topics to mirror, and the prefix of the names of their copies.
+    pub filter: TopicFilter,
+    /// Where the copy of a new topic begins.
+    pub start: Start,
+    /// The topics whose batches are not joined, by their names at the source.
+    pub join_exclude: NamePatterns,
     /// Topic configs that truemirror does not copy.
     pub config_exclude: NamePatterns,
     /// Replication factor of new destination topics; -1: the destination's default.
     pub replication_factor: i16,
     /// The treatment of a mirrored topic that `filter` no longer selects.
     pub on_unselected: OnUnselected,
+}
+
+impl Topics {
+    /// True if `join_exclude` matches the original of `copy`.
+    pub fn is_excluded_from_joins(&self, copy: &str) -> bool {
+        let original = self.filter.prefix.original(copy);
+        original.is_some_and(|original| self.join_exclude.matches(original))
+    }
 }
 
 /// `mirror.topics.on_unselected`
@@ -296,6 +333,15 @@ pub struct Groups {
     pub filter: NameFilter,
     /// Interval of the sync.
     pub interval: Duration,
+}
+
+/// `[mirror.acls]`
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acls {
+    /// The ACLs to copy.
+    pub filter: AclFilter,
+    /// The principals whose rights at both clusters are not compared.
+    pub ignore_principals: NamePatterns,
 }
 
 /// `[mirror.quotas]`
@@ -371,7 +417,6 @@ pub struct Fill {
 
 impl Fill {
     /// The highest start of a source log at which a copy can begin. A jump has no limit.
-    #[doc(hidden)]
     pub const fn longest_prefix(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,
@@ -389,6 +434,8 @@ pub struct Policy {
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before truemirror deletes a topic.
     pub rescue: bool,
+    /// Denies writes to the standby topics of a pair.
+    pub fence_standby: bool,
 }
 
 /// The acknowledgement that Produce asks for.
@@ -408,149 +455,4 @@ impl Acks {
             Self::All => -1,
         }
     }
-}
-
-/// A text that is not `host:port`.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "found {found:?}, allowed: host:port, such as \"kafka-1.example.org:9092\" or \"[::1]:9092\""
-)]
-pub struct HostPortError {
-    /// The text.
-    pub found: String,
-}
-
-/// Reads `host:port`; an IPv6 address is written in brackets, and the port is never 0.
-fn read_address(text: &str) -> Result<Address, HostPortError> {
-    let bad = || HostPortError {
-        found: text.to_owned(),
-    };
-    let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
-    let port = port.parse::<NonZeroU16>().map_err(|_| bad())?.get();
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let in_brackets = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    let host = match in_brackets {
-        Some(inner) if inner.parse::<Ipv6Addr>().is_ok() => inner,
-        None if !host.is_empty() && host.chars().all(plain) => host,
-        _ => return Err(bad()),
-    };
-    let host = host.to_ascii_lowercase().into();
-    Ok(Address { host, port })
-}
-
-fn read_advertised(section: &Section<'_>) -> Option<Address> {
-    let text = section.optional_text("advertised")?;
-    let report = |error: HostPortError| section.report("advertised", text.at, &error.to_string());
-    read_address(&text.text).map_err(report).ok()
-}
-
-impl Config {
-    /// Reads and checks the file at `path`. The error has all faults of the file.
-    /// `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
-    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
-        Ok(FullConfig::load(path)?.released)
-    }
-
-    /// Does the same, and also returns the tables of the file for this site.
-    ///
-    /// # Errors
-    /// All faults of the file.
-    pub fn load_tables(path: &Path) -> Result<(Self, toml::Table), ConfigErrors> {
-        let (file, text) = read_file(path)?;
-        let config = Self::parse(&file, &text)?;
-        Ok((config, tables_of(&file, &text, false)?))
-    }
-
-    /// Checks `text`; `file` is its name in messages.
-    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
-        Ok(FullConfig::parse(file, text)?.released)
-    }
-}
-
-impl Security {
-    /// Reads the keys of a `[....security]` table from a file without tables, or the properties
-    /// file of a Kafka client, for commands that call a listener.
-    ///
-    /// # Errors
-    /// All faults of the file.
-    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
-        let (file, bytes) = read_bytes(path)?;
-        let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
-        // With a whole configuration, a command logs in as its processes do.
-        let of_peers =
-            |text: &str| FullConfig::parse(&file, text).map(|config| config.released.peers);
-        let as_toml = text.and_then(|text| {
-            Self::parse(&file, &text).or_else(|errors| of_peers(&text).or(Err(errors)))
-        });
-        match Properties::parse(&bytes) {
-            // A line of a long TOML text can look like a key of Kafka.
-            _ if as_toml.is_ok() => as_toml,
-            Ok(all) if client_properties::is_of_kafka(&all) => {
-                refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
-                client_properties::read(path, &all, "", None)
-            }
-            Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
-            _ => as_toml,
-        }
-    }
-
-    /// Reads the same keys from `text`; `file` is its name in messages.
-    ///
-    /// # Errors
-    /// All faults of the text.
-    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
-        parse(file, text, security::read_security)
-    }
-}
-
-fn parse<T>(
-    file: &str,
-    text: &str,
-    read: impl FnOnce(&Section<'_>) -> T,
-) -> Result<T, ConfigErrors> {
-    let (document, table) = Document::parse(file, text)?;
-    read_document(document, &table, read)
-}
-
-fn read_document<T>(
-    document: Document<'_>,
-    table: &toml::Spanned<toml::de::DeTable<'_>>,
-    read: impl FnOnce(&Section<'_>) -> T,
-) -> Result<T, ConfigErrors> {
-    let root = document.root(table.get_ref());
-    let found = read(&root);
-    root.finish();
-    let faults = document.into_errors();
-    if faults.is_empty() {
-        Ok(found)
-    } else {
-        Err(ConfigErrors { faults })
-    }
-}
-
-/// The file's name in messages, and its text.
-fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
-    let (file, bytes) = read_bytes(path)?;
-    let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
-    Ok((file, text.into_owned()))
-}
-
-fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {
-    ConfigErrors::whole_file(file, format!("cannot be read: {why}"))
-}
-
-fn read_bytes(path: &Path) -> Result<(String, Vec<u8>), ConfigErrors> {
-    // A limit, because a wrong path such as /dev/zero has no end.
-    const LARGEST: u64 = 1 << 20;
-    let file = path.display().to_string();
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|opened| opened.take(LARGEST + 1).read_to_end(&mut bytes));
-    let length = read.map_err(|error| unreadable(&file, &error))?;
-    if u64::try_from(length).is_ok_and(|length| length > LARGEST) {
-        let message = "the file is larger than 1 MiB, so it is not a configuration";
-        return Err(ConfigErrors::whole_file(&file, message.to_owned()));
-    }
-    Ok((file, bytes))
 }

@@ -44,14 +44,16 @@ fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Resu
     let Some((provider, argument)) = inner.split_once(':') else {
         return Ok(false);
     };
+
     let class = properties.get(&format!("config.providers.{provider}.class"));
     let class = class.and_then(|class| class.rsplit('.').next());
-    let in_two = |form: &str| {
+    let split_argument = |form: &str| {
         let parts = argument.split_once(':');
         parts.ok_or_else(|| {
             format!("has an incomplete placeholder, allowed: ${{{provider}:{form}}}")
         })
     };
+
     match (class, provider) {
         (Some("EnvVarConfigProvider"), _) | (None, "env") => {
             let name = argument.strip_prefix(':').unwrap_or(argument);
@@ -59,16 +61,18 @@ fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Resu
             let value = value.map_err(|_| format!("the environment variable {name} is not set"))?;
             resolved.text.push_str(&value);
         }
+
         (Some("FileConfigProvider"), _) | (None, "file") => {
-            let (path, key) = in_two("PATH:KEY")?;
+            let (path, key) = split_argument("PATH:KEY")?;
             let other = Properties::read(Path::new(path)).map_err(|error| error.to_string())?;
             let value = other.get(key);
             let value = value.ok_or_else(|| format!("{path} has no key {key}"))?;
             resolved.text.push_str(value);
             resolved.files.push(path.into());
         }
+
         (Some("DirectoryConfigProvider"), _) | (None, "dir" | "directory") => {
-            let (directory, name) = in_two("DIRECTORY:FILE")?;
+            let (directory, name) = split_argument("DIRECTORY:FILE")?;
             let path = Path::new(directory).join(name);
             let unreadable = |cause: &str| format!("{} cannot be read: {cause}", path.display());
             let bytes = read_limited(&path, LARGEST_BYTES);

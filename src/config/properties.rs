@@ -3,9 +3,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{
-    Read as _, {self},
-};
+use std::io::{self, Read as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
@@ -44,50 +42,54 @@ pub struct PropertiesError {
     cause: String,
 }
 
+/// Why bytes are not properties.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PropertiesSyntaxError {
+    #[error("{0}")]
+    Encoding(&'static str),
+    #[error("line {line} has a \\u that is no character; write a backslash as \\\\")]
+    Escape { line: usize },
+}
+
 impl Properties {
     /// Reads the file at `path`.
     pub fn read(path: &Path) -> Result<Self, PropertiesError> {
-        let bytes = refuse_pipe(path).and_then(|()| read_limited(path, LARGEST_BYTES));
-        let bytes = bytes.map_err(|error| error.to_string());
-        let parsed = bytes.and_then(|bytes| Self::parse(&bytes));
-        parsed.map_err(|cause| PropertiesError {
+        let unreadable = |cause: &dyn fmt::Display| PropertiesError {
             path: path.to_owned(),
-            cause,
-        })
+            cause: cause.to_string(),
+        };
+
+        refuse_pipe(path).map_err(|error| unreadable(&error))?;
+        let bytes = read_limited(path, LARGEST_BYTES).map_err(|error| unreadable(&error))?;
+        Self::parse(&bytes).map_err(|error| unreadable(&error))
     }
 
     /// Reads UTF-8, UTF-16 with a byte-order mark, or else ISO 8859-1.
-    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let text: Zeroizing<String> = Zeroizing::new(match decode(bytes) {
-            Ok(text) => text.into_owned(),
-            Err(cause) if bytes.contains(&0) => return Err(cause.to_owned()),
-            Err(_) => {
-                let unmarked = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-                unmarked.iter().copied().map(char::from).collect()
-            }
-        });
+    pub fn parse(bytes: &[u8]) -> Result<Self, PropertiesSyntaxError> {
+        let text = decode_or_latin_1(bytes)?;
         let lines = text.split('\n');
         let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
         // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here
         // the line continues.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
+
         let mut entries = IndexMap::new();
         let mut numbers = IndexMap::new();
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;
             }
+
             let mut line = Zeroizing::new(String::new());
             while let Some(start) = continued(part) {
                 line.push_str(start);
                 part = lines.next().map_or("", |(next, _)| next);
             }
             line.push_str(part);
+
             let (key, value) = split(&line);
             let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
-                return Err(format!(
-                    "line {number} has a \\u that is no character; write a backslash as \\\\"
-                ));
+                return Err(PropertiesSyntaxError::Escape { line: number });
             };
             numbers.insert(key.clone(), number);
             entries.insert(key, Zeroizing::new(value));
@@ -114,6 +116,19 @@ impl Properties {
     }
 }
 
+fn decode_or_latin_1(bytes: &[u8]) -> Result<Zeroizing<String>, PropertiesSyntaxError> {
+    match decode(bytes) {
+        Ok(text) => Ok(Zeroizing::new(text.into_owned())),
+        Err(cause) if bytes.contains(&0) => Err(PropertiesSyntaxError::Encoding(cause)),
+        Err(_) => {
+            let unmarked = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+            Ok(Zeroizing::new(
+                unmarked.iter().copied().map(char::from).collect(),
+            ))
+        }
+    }
+}
+
 /// A pipe gives its content once, and opening it can block for ever.
 pub fn refuse_pipe(path: &Path) -> io::Result<()> {
     if path.metadata()?.file_type().is_fifo() {
@@ -131,6 +146,7 @@ pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<V
     let length = usize::try_from(file.metadata()?.len()).unwrap_or(largest_bytes);
     let capacity = length.min(largest_bytes).saturating_add(1);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
+
     let most = u64::try_from(largest_bytes.saturating_add(1)).unwrap_or(u64::MAX);
     if file.take(most).read_to_end(&mut bytes)? > largest_bytes {
         let message = format!("it is larger than {} MiB", largest_bytes >> 20);
@@ -142,8 +158,11 @@ pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<V
 /// The line without its last backslash, if the next line continues it.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
+    // An even number of backslashes are escapes of each other.
+    if backslashes.is_multiple_of(2) {
+        return None;
+    }
     line.strip_suffix('\\')
-        .filter(|_| !backslashes.is_multiple_of(2))
 }
 
 /// Key and value of a line, with their escapes.
@@ -239,7 +258,7 @@ mod tests {
             (b"a=hunter2\\u00", "line 1 has a \\u"),
             (b"a\0=\0", "UTF-16 without a byte-order mark"),
         ] {
-            let said = Properties::parse(bytes).unwrap_err();
+            let said = Properties::parse(bytes).unwrap_err().to_string();
             assert!(said.contains(wanted) && !said.contains("hunter2"), "{said}");
         }
         let endless = Properties::read(Path::new("/dev/zero")).unwrap_err();

@@ -3,9 +3,9 @@
 
 use truemirror_domain::address::Address;
 
+use super::address::{HostPortError, read_address};
 use super::document::Section;
 use super::security::Security;
-use super::{HostPortError, read_address};
 
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
@@ -34,6 +34,7 @@ fn server(text: &str) -> Result<Server, HostPortError> {
         Some((known.find(|name| name.eq_ignore_ascii_case(scheme))?, rest))
     });
     let (scheme, rest) = with_scheme.unzip();
+
     let address = read_address(rest.unwrap_or(text)).map_err(|_| HostPortError {
         found: text.to_owned(),
     })?;
@@ -50,9 +51,10 @@ pub(super) fn read_servers(
 ) -> Vec<(Address, usize)> {
     let protocol = security.protocol();
     let mut servers = Vec::new();
+
     for text in section.required_texts(key, example) {
-        for found in split_servers(&text.text) {
-            match found {
+        for server in split_servers(&text.text) {
+            match server {
                 Ok(Server { address, scheme }) => {
                     if let Some(scheme) = scheme.filter(|scheme| *scheme != protocol) {
                         let message = format!(

@@ -2,20 +2,23 @@
 //! clusters change places, and `[site.NAME]` has the keys that differ. Must not read the keys:
 //! `keys` does.
 
-use std::sync::OnceLock;
-
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-static CHOSEN: OnceLock<String> = OnceLock::new();
-
-/// Sets the site for which this process reads all files.
-pub fn choose_site(site: &str) {
-    CHOSEN.get_or_init(|| site.to_owned());
-}
-
-pub fn chosen_site() -> Option<&'static str> {
-    CHOSEN.get().map(String::as_str)
+/// Why a file has no configuration for a site.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SiteError {
+    #[error("the file has no table [site.{site}]; add it, or leave out --site and TRUEMIRROR_SITE")]
+    NoSiteTable { site: String },
+    #[error(
+        "the file of a pair needs one named [[mirror]], and different names in [destination] and \
+         [mirror.source]"
+    )]
+    NotAPair,
+    #[error("found a value, {allowed}")]
+    NotATable { allowed: String },
+    #[error("no cluster has the name {name:?}, {allowed}")]
+    UnknownName { name: String, allowed: String },
 }
 
 /// `eu-to-us` becomes `us-to-eu`.
@@ -38,11 +41,9 @@ fn as_table<'v, 't>(value: &'v mut Spanned<DeValue<'t>>) -> Option<&'v mut DeTab
 /// The table at `path`. Adds it if it is missing.
 fn table<'v, 't>(root: &'v mut DeTable<'t>, path: &[&'static str]) -> Option<&'v mut DeTable<'t>> {
     path.iter().try_fold(root, |outer, key| {
-        as_table(
-            outer
-                .entry(Spanned::new(0..0, (*key).into()))
-                .or_insert(Spanned::new(0..0, DeValue::Table(DeTable::new()))),
-        )
+        let empty = Spanned::new(0..0, DeValue::Table(DeTable::new()));
+        let entry = outer.entry(Spanned::new(0..0, (*key).into()));
+        as_table(entry.or_insert(empty))
     })
 }
 
@@ -70,29 +71,29 @@ fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
 pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     let mirror = table(root, &["mirror"])?;
     let name = text(mirror, "name")?;
-    set(
-        mirror,
-        "name",
-        text(mirror, "pair").unwrap_or_else(|| way_back(&name)),
-    );
+    let pair = text(mirror, "pair").unwrap_or_else(|| way_back(&name));
+    set(mirror, "name", pair);
     set(mirror, "pair", name);
-    // The id and the controllers of a cluster belong to its own side.
-    if let Some(fill) = mirror
-        .get_mut("fill")
-        .and_then(as_table)
-        .filter(|fill| text(fill, "method").as_deref() == Some("takeover"))
+
+    // The controllers in [destination.takeover] are those of the old destination. So the way back
+    // has neither that table, nor the method that needs it.
+    let fill = mirror.get_mut("fill").and_then(as_table);
+    if let Some(fill) = fill
+        && text(fill, "method").as_deref() == Some("takeover")
     {
         fill.remove("method");
     }
-    let mut old = std::mem::take(table(mirror, &["source"])?);
-    let mut new = DeTable::new();
+    let mut old_source = std::mem::take(table(mirror, &["source"])?);
     let destination = table(root, &["destination"])?;
     destination.remove("takeover");
+
+    // The other keys of the old source, such as its cluster id, do not describe the new one.
+    let mut new_source = DeTable::new();
     for key in ["name", "bootstrap_servers", "security"] {
-        new.extend(destination.remove_entry(key));
-        destination.extend(old.remove_entry(key));
+        new_source.extend(destination.remove_entry(key));
+        destination.extend(old_source.remove_entry(key));
     }
-    *table(root, &["mirror", "source"])? = new;
+    *table(root, &["mirror", "source"])? = new_source;
     Some(())
 }
 
@@ -107,47 +108,50 @@ pub(crate) fn source_name(root: &mut DeTable<'_>) -> Option<String> {
 pub(crate) fn resolve(
     root: &mut DeTable<'_>,
     site: Option<&str>,
-) -> Result<Option<String>, String> {
-    let to = root
-        .get_mut("destination")
-        .and_then(as_table)
-        .and_then(|table| text(table, "name"));
+) -> Result<Option<String>, SiteError> {
+    let destination = root.get_mut("destination").and_then(as_table);
+    let destination = destination.and_then(|table| text(table, "name"));
+
+    // A file without [site] describes only the site of its destination.
     let Some(mut sites) = root.remove("site") else {
-        return match site.filter(|site| to.as_deref() != Some(site)) {
-            Some(site) => Err(format!(
-                "the file has no table [site.{site}]; add it, or leave out --site and \
-                 TRUEMIRROR_SITE"
-            )),
-            None => Ok(None),
+        return match site {
+            Some(site) if destination.as_deref() != Some(site) => Err(SiteError::NoSiteTable {
+                site: site.to_owned(),
+            }),
+            _ => Ok(None),
         };
     };
-    let needs = || {
-        "the file of a pair needs one named [[mirror]], and different names in [destination] and \
-         [mirror.source]"
-            .to_owned()
+
+    let (source, destination) = match (source_name(root), destination) {
+        (Some(source), Some(destination)) if source != destination => (source, destination),
+        _ => return Err(SiteError::NotAPair),
     };
-    let from = source_name(root);
-    let (from, to) = from
-        .zip(to)
-        .filter(|(from, to)| from != to)
-        .ok_or_else(needs)?;
-    let allowed = format!("allowed: [site.{from}] and [site.{to}]");
-    let sites =
-        as_table(&mut sites).filter(|sites| sites.values().all(|site| site.get_ref().is_table()));
-    let sites = sites.ok_or_else(|| format!("found a value, {allowed}"))?;
-    let mut named = sites.keys().map(|name| &**name.get_ref()).chain(site);
-    if let Some(unknown) = named.find(|name| *name != from && *name != to) {
-        return Err(format!("no cluster has the name {unknown:?}, {allowed}"));
-    }
-    let (own, other) = match site == Some(&from) {
-        true => reverse(root).map(|()| (from, to)).ok_or_else(needs)?,
-        false => (to, from),
+
+    let allowed = format!("allowed: [site.{source}] and [site.{destination}]");
+    let has_only_tables =
+        |sites: &&mut DeTable<'_>| sites.values().all(|site| site.get_ref().is_table());
+    let Some(sites) = as_table(&mut sites).filter(has_only_tables) else {
+        return Err(SiteError::NotATable { allowed });
     };
-    if let Some(keys) = sites.get_mut(own.as_str()).and_then(as_table) {
-        merge(root, std::mem::take(keys));
+    let mut names = sites.keys().map(|name| &**name.get_ref()).chain(site);
+    if let Some(unknown) = names.find(|name| *name != source && *name != destination) {
+        return Err(SiteError::UnknownName {
+            name: unknown.to_owned(),
+            allowed,
+        });
     }
-    add_defaults(root).ok_or_else(needs)?;
-    Ok(Some(other))
+
+    let (own_site, other_site) = if site == Some(&source) {
+        reverse(root).ok_or(SiteError::NotAPair)?;
+        (source, destination)
+    } else {
+        (destination, source)
+    };
+    if let Some(own_keys) = sites.get_mut(own_site.as_str()).and_then(as_table) {
+        merge(root, std::mem::take(own_keys));
+    }
+    add_defaults(root).ok_or(SiteError::NotAPair)?;
+    Ok(Some(other_site))
 }
 
 /// Both directions of a pair repair their standby.
@@ -157,13 +161,11 @@ fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
     if !mirror.contains_key("pair") {
         set(mirror, "pair", way_back(&text(mirror, "name")?));
     }
+
     let policy = table(mirror, &["policy"])?;
     if !policy.contains_key("on_divergence") {
-        set(
-            policy,
-            "on_divergence",
-            if can_truncate { "truncate" } else { "recreate" }.to_owned(),
-        );
+        let repair = if can_truncate { "truncate" } else { "recreate" };
+        set(policy, "on_divergence", repair.to_owned());
     }
     Some(())
 }
@@ -172,7 +174,7 @@ fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
 mod tests {
     use truemirror_domain::failback::recreate::OnDivergence;
 
-    use crate::FullConfig;
+    use crate::Config;
 
     const FILE: &str = r#"destination = { name = "us", bootstrap_servers = "us:9092" }
 [[mirror]]
@@ -203,7 +205,7 @@ mirror.source.cluster_id = "U"
                 OnDivergence::Truncate,
             ),
         ] {
-            let config = FullConfig::parse_site("f", FILE, site).unwrap();
+            let config = Config::parse("f", FILE, site).unwrap();
             let mirror = config.mirrors[0].clone();
             let [from, to] = [
                 &mirror.source.bootstrap_servers,
@@ -233,7 +235,7 @@ mirror.source.cluster_id = "U"
             ("site.eu", "site.EU", "us", "no cluster has the name \"EU\""),
             ("name = \"us\",", "", "eu", "different names"),
         ] {
-            let error = FullConfig::parse_site("f", &FILE.replace(old, new), Some(site))
+            let error = Config::parse("f", &FILE.replace(old, new), Some(site))
                 .unwrap_err()
                 .to_string();
             assert!(error.contains(wanted), "{error}");

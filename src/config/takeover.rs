@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 
 use truemirror_domain::address::Address;
 
+use super::address::read_advertised;
 use super::document::Section;
-use super::read_advertised;
-use super::security::{Login, Security, ServerTls, read_security, read_server_tls, secret};
+use super::security::{Login, Security, ServerTls};
+use super::security_keys::{read_secret_source, read_security, read_server_tls};
 use super::servers::read_servers;
 
 /// `[destination.takeover]`
@@ -35,62 +36,74 @@ const HOST: &str = "TRUEMIRROR_HOST";
 /// Reads the table, if it is there.
 pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     const BROKER_ID: &str = "a node.id that no broker and no controller has, a whole number from 0";
-    const BIND: &str = "\"10.0.0.5:9095\"";
+
     let security = section.read("security", read_security);
-    let tls = section.read("tls", |tls| read_server_tls(tls, true));
+    let tls = section.read("tls", read_server_tls);
     let sasl = section.read("sasl", read_login);
     if !section.is_there() {
         return None;
     }
+
     let example = "[\"controller-1.example.org:9093\"]";
     let controllers = read_servers(section, "controllers", example, &security);
     let controllers = controllers
         .into_iter()
         .map(|(address, _)| address)
         .collect();
+
     section.require("broker_id", "900");
     let broker_id = section.integer("broker_id", 0, 0..=i32::MAX, BROKER_ID);
     let advertised = read_advertised(section);
     let host = std::env::var(HOST).ok().filter(|host| !host.is_empty());
-    let bind = section.required_text("bind", BIND).map(|text| {
-        let bind = text.text.parse::<SocketAddr>().ok();
-        let bind = bind.filter(|bind| {
-            bind.port() > 0
-                && (!bind.ip().is_unspecified() || advertised.is_some() || host.is_some())
-        });
-        if bind.is_none() {
-            let message = format!(
-                "found {:?}, allowed: an IP address of this host that the brokers reach, with a \
-                 port, such as {BIND}; or 0.0.0.0 with a port, if the key advertised or the \
-                 variable {HOST} names this host",
-                text.text
-            );
-            section.report("bind", text.at, &message);
-        }
-        bind
-    });
+    let bind = read_bind(section, advertised.is_some() || host.is_some())?;
+    let advertised = advertised.unwrap_or_else(|| default_advertised(bind, host));
 
-    let bind = bind.flatten()?;
     Some(Takeover {
         controllers,
         broker_id,
         bind,
-        advertised: advertised.unwrap_or_else(|| Address {
-            host: host
-                .filter(|_| bind.ip().is_unspecified())
-                .unwrap_or_else(|| bind.ip().to_string())
-                .into(),
-            port: bind.port(),
-        }),
+        advertised,
         security,
         tls,
         sasl,
     })
 }
 
+/// Brokers cannot call 0.0.0.0, so that address needs another name for this host.
+fn read_bind(section: &Section<'_>, has_host_name: bool) -> Option<SocketAddr> {
+    const EXAMPLE: &str = "\"10.0.0.5:9095\"";
+    let text = section.required_text("bind", EXAMPLE)?;
+
+    let is_reachable =
+        |bind: &SocketAddr| bind.port() > 0 && (has_host_name || !bind.ip().is_unspecified());
+    let bind = text.text.parse().ok().filter(is_reachable);
+    if bind.is_none() {
+        let message = format!(
+            "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, \
+             such as {EXAMPLE}; or 0.0.0.0 with a port, if the key advertised or the variable \
+             {HOST} names this host",
+            text.text
+        );
+        section.report("bind", text.at, &message);
+    }
+    bind
+}
+
+fn default_advertised(bind: SocketAddr, host: Option<String>) -> Address {
+    let host = match host {
+        Some(host) if bind.ip().is_unspecified() => host,
+        _ => bind.ip().to_string(),
+    };
+    Address {
+        host: host.into(),
+        port: bind.port(),
+    }
+}
+
 fn read_login(section: &Section<'_>) -> Option<Login> {
     let username = section.optional_text("username");
-    let password = secret(section, "password_file", "password_env");
+    let password = read_secret_source(section, "password_file", "password_env");
+
     if section.is_there() {
         section.require("username", "\"kafka\"");
         let example = "\"/etc/truemirror/broker-password\"";
@@ -98,6 +111,7 @@ fn read_login(section: &Section<'_>) -> Option<Login> {
             section.require("password_file", example);
         }
     }
+
     Some(Login {
         username: username?.text,
         password: password?,

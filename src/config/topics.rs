@@ -7,7 +7,7 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::prefix::TopicPrefix;
 
 use crate::document::{Section, Text};
-use crate::{AddedMirrorKeys, NameFilter, NamePatterns, OnUnselected, Topics, is_topic_name};
+use crate::{NamePatterns, OnUnselected, TopicFilter, Topics, is_topic_name};
 
 /// Configs that depend on the cluster.
 const CONFIG_EXCLUDE: [&str; 6] = [
@@ -19,73 +19,83 @@ const CONFIG_EXCLUDE: [&str; 6] = [
     "local.retention.*",
 ];
 
-pub(crate) fn read_topics(
-    section: &Section<'_>,
-    state_topic: &str,
-    is_paired: bool,
-    added: &mut AddedMirrorKeys,
-) -> Topics {
-    let prefix = TopicPrefix::new(
-        &read_prefix(section),
+/// The keys of other tables on which `[mirror.topics]` depends.
+#[derive(Clone, Copy)]
+pub(crate) struct Surroundings<'c> {
+    pub(crate) state_topic: &'c str,
+    pub(crate) destination_name: Option<&'c str>,
+    pub(crate) is_paired: bool,
+}
+
+pub(crate) fn read_topics(section: &Section<'_>, surroundings: Surroundings<'_>) -> Topics {
+    let Surroundings {
         state_topic,
-        added.names[1].as_deref(),
-    );
-    added.start = read_start(section);
-    for (key, is_set, need) in [
-        ("prefix", !prefix.is_empty(), "the same names"),
-        ("start", added.start != Start::Earliest, "all records"),
-    ] {
-        if is_paired && is_set {
-            section.report_at_value(
-                key,
-                &format!(
-                    "a pair needs {need} at both clusters, allowed: either this key or a pair"
-                ),
-            );
-        }
+        destination_name,
+        is_paired,
+    } = surroundings;
+    let prefix = TopicPrefix::new(&read_prefix(section), state_topic, destination_name);
+    let start = read_start(section);
+
+    let refuse_in_pair = |key, need: &str| {
+        let message =
+            format!("a pair needs {need} at both clusters, allowed: either this key or a pair");
+        section.report_at_value(key, &message);
+    };
+    if is_paired && !prefix.is_empty() {
+        refuse_in_pair("prefix", "the same names");
     }
+    if is_paired && start != Start::Earliest {
+        refuse_in_pair("start", "all records");
+    }
+
     let include = section.required_texts("include", "[\"orders\", \"payments-.*\"]");
-    added.join_exclude = read_patterns(section, "join_exclude", section.texts("join_exclude", &[]))
-        .with_prefix(&prefix);
-    Topics {
-        filter: NameFilter {
-            include: read_patterns(section, "include", include).with_prefix(&prefix),
-            exclude: read_patterns(section, "exclude", section.texts("exclude", &["__.*"]))
-                .with_prefix(&prefix),
+    let join_exclude = read_patterns(section, "join_exclude", &[]);
+    let mut topics = Topics {
+        filter: TopicFilter {
+            include: compile_patterns(section, "include", include),
+            exclude: read_patterns(section, "exclude", &["__.*"]),
+            prefix,
         },
-        config_exclude: read_patterns(
-            section,
-            "config_exclude",
-            section.texts("config_exclude", &CONFIG_EXCLUDE),
-        ),
+        start,
+        join_exclude,
+        config_exclude: read_patterns(section, "config_exclude", &CONFIG_EXCLUDE),
         replication_factor: read_replication_factor(section),
-        on_unselected: section.choice(
-            "on_unselected",
-            OnUnselected::Stop,
-            &[
-                ("\"stop\"", OnUnselected::Stop),
-                ("\"keep\"", OnUnselected::Keep),
-            ],
-        ),
+        on_unselected: read_on_unselected(section),
+    };
+
+    // A stop turns the direction of a pair. A typing error in a pattern must not do that.
+    if is_paired {
+        topics.on_unselected = OnUnselected::Keep;
     }
+    topics
+}
+
+fn read_on_unselected(section: &Section<'_>) -> OnUnselected {
+    let choices = [
+        ("\"stop\"", OnUnselected::Stop),
+        ("\"keep\"", OnUnselected::Keep),
+    ];
+    section.choice("on_unselected", OnUnselected::Stop, &choices)
 }
 
 fn read_replication_factor(section: &Section<'_>) -> i16 {
     const KEY: &str = "replication_factor";
     const ALLOWED: &str = "-1 (the destination's default) or a whole number from 1 to 32767";
-    let found = section.integer(KEY, -1, -1..=i16::MAX, ALLOWED);
-    if found == 0 {
+
+    let factor = section.integer(KEY, -1, -1..=i16::MAX, ALLOWED);
+    if factor == 0 {
         section.report_at_value(KEY, &format!("found 0, allowed: {ALLOWED}"));
     }
-    found
+    factor
 }
 
 fn read_prefix(section: &Section<'_>) -> String {
-    let Some(found) = section.optional_text("prefix") else {
+    let Some(prefix) = section.optional_text("prefix") else {
         return String::new();
     };
-    let text = &found.text;
-    let example = format!("{}t", found.text);
+
+    let text = &prefix.text;
+    let example = format!("{}t", prefix.text);
     if !is_topic_name(&example)
         || !may_be_mirrored(&example, false)
         || text.starts_with('_')
@@ -95,21 +105,16 @@ fn read_prefix(section: &Section<'_>) -> String {
             "found {text:?}, allowed: the start of a topic name that ends with one of . _ - such \
              as \"eu.\""
         );
-        section.report("prefix", found.at, &message);
+        section.report("prefix", prefix.at, &message);
     }
-    found.text
+    prefix.text
 }
 
 fn read_start(section: &Section<'_>) -> Start {
-    let found = section.text("start", "earliest");
-    let time = humantime::parse_rfc3339(&found.text).ok().and_then(|time| {
-        time.duration_since(UNIX_EPOCH)
-            .ok()?
-            .as_millis()
-            .try_into()
-            .ok()
-    });
-    match (found.text.as_str(), time) {
+    let start = section.text("start", "earliest");
+    let time = epoch_ms_of(&start.text);
+
+    match (start.text.as_str(), time) {
         ("earliest", _) => Start::Earliest,
         ("latest", _) => Start::Latest,
         (_, Some(time)) => Start::Time(time),
@@ -118,7 +123,7 @@ fn read_start(section: &Section<'_>) -> Start {
                 r#""earliest", "latest", or a time in UTC such as "2026-01-31T08:00:00Z""#;
             section.report(
                 "start",
-                found.at,
+                start.at,
                 &format!("found {text:?}, allowed: {allowed}"),
             );
             Start::Earliest
@@ -126,11 +131,21 @@ fn read_start(section: &Section<'_>) -> Start {
     }
 }
 
+fn epoch_ms_of(rfc3339: &str) -> Option<i64> {
+    let time = humantime::parse_rfc3339(rfc3339).ok()?;
+    let since_epoch = time.duration_since(UNIX_EPOCH).ok()?;
+    since_epoch.as_millis().try_into().ok()
+}
+
 pub(crate) fn read_patterns(
     section: &Section<'_>,
     key: &'static str,
-    texts: Vec<Text>,
+    default: &[&str],
 ) -> NamePatterns {
+    compile_patterns(section, key, section.texts(key, default))
+}
+
+fn compile_patterns(section: &Section<'_>, key: &'static str, texts: Vec<Text>) -> NamePatterns {
     let mut patterns = NamePatterns::default();
     for text in texts {
         if let Err(reason) = patterns.push(&text.text) {

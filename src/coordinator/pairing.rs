@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use truemirror_config::{FullConfig, Mirror};
+use truemirror_config::{Config, Mirror};
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::planner::{Plan, plan};
@@ -16,6 +16,7 @@ use truemirror_domain::failback::snapshot::{
     Direction, HeldConfigs, Link, Site, Snapshot, TopicFacts,
 };
 use truemirror_domain::shard::Command;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{Cause, Commands, Scope};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::switch::SwitchStep;
@@ -61,13 +62,16 @@ impl Pairing {
     /// `None` if the mirror has no pair. `here` is the state topic of the destination, and
     /// `upstream` that of the source.
     pub fn of(
-        config: &FullConfig,
+        config: &Config,
         mirror: &Mirror,
         [source, destination]: [&Cluster; 2],
         here: &ReadModel,
         upstream: &Upstream,
     ) -> Option<Self> {
-        let [source_name, destination_name] = config.cluster_names(mirror);
+        let BySide {
+            source: source_name,
+            destination: destination_name,
+        } = config.cluster_names(mirror);
         let first_active = match &config.first_active {
             Some(name) if *name == source_name => Direction::Source,
             Some(_) => Direction::Destination,

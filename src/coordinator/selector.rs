@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use truemirror_config::NameFilter;
+use truemirror_config::TopicFilter;
 use truemirror_domain::topics::selection::{Candidate, Origin, TopicSelection, select};
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 
@@ -13,7 +13,7 @@ use crate::Upstream;
 #[derive(Clone, Debug)]
 pub struct TopicSelector {
     mirror: Arc<str>,
-    filter: NameFilter,
+    filter: TopicFilter,
     origins: Option<Origins>,
 }
 
@@ -28,7 +28,7 @@ struct Origins {
 impl TopicSelector {
     /// A selector that knows only the configuration. With a prefix, the origin of each topic is
     /// unknown to it.
-    pub fn new(mirror: &str, filter: &NameFilter) -> Self {
+    pub fn new(mirror: &str, filter: &TopicFilter) -> Self {
         Self {
             mirror: mirror.into(),
             filter: filter.clone(),
@@ -50,7 +50,7 @@ impl TopicSelector {
     }
 
     /// The patterns of `mirror.topics`.
-    pub fn filter(&self) -> &NameFilter {
+    pub fn filter(&self) -> &TopicFilter {
         &self.filter
     }
 
@@ -58,7 +58,7 @@ impl TopicSelector {
     /// state topic then has each listed copy.
     pub async fn catch_up(&self, source: &Cluster) {
         if let Some(origins) = &self.origins
-            && !self.filter.prefix().is_empty()
+            && !self.filter.prefix.is_empty()
         {
             origins.source_states.catch_up(source).await;
         }
@@ -97,7 +97,7 @@ impl TopicSelector {
     }
 
     fn origin(&self, name: &str, source: &Metadata) -> Origin {
-        let prefix = self.filter.prefix();
+        let prefix = &self.filter.prefix;
         if prefix.is_empty() {
             return Origin::Elsewhere;
         }

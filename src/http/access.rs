@@ -22,7 +22,7 @@ pub struct Access {
 /// The token that requests must carry. A new token in its file replaces the old one.
 #[derive(Clone, Debug)]
 pub struct BearerToken {
-    fingerprint: Arc<Watched<Fingerprint>>,
+    digest: Arc<Watched<TokenDigest>>,
 }
 
 impl BearerToken {
@@ -34,10 +34,10 @@ impl BearerToken {
     pub fn new(source: &SecretSource) -> Result<Self, FileError> {
         let files = source.file().map(Path::to_owned).into_iter().collect();
         let source = source.clone();
-        let fingerprint = Watched::open("token of the http endpoint", files, move || {
-            Fingerprint::read(&source)
+        let digest = Watched::open("token of the http endpoint", files, move || {
+            TokenDigest::read(&source)
         })?;
-        Ok(Self { fingerprint })
+        Ok(Self { digest })
     }
 
     /// True if a request with these headers carries the token that the file has now.
@@ -46,8 +46,9 @@ impl BearerToken {
         let Some(shown) = header.and_then(|header| bearer(header.as_bytes())) else {
             return false;
         };
-        match self.fingerprint.current().await {
-            Ok(fingerprint) => fingerprint.fits(shown),
+
+        match self.digest.current().await {
+            Ok(digest) => digest.fits(shown),
             Err(fault) => {
                 warn!(%fault, "http token cannot be read, nobody is let in");
                 false
@@ -68,12 +69,12 @@ fn bearer(header: &[u8]) -> Option<&[u8]> {
 /// A digest that recognizes a token in constant time: the time must not show how much of a wrong
 /// token was right. The library compares only MACs in constant time, so this is a MAC with a random
 /// key.
-struct Fingerprint {
+struct TokenDigest {
     key: hmac::Key,
     mac: hmac::Tag,
 }
 
-impl Fingerprint {
+impl TokenDigest {
     fn read(source: &SecretSource) -> Result<Self, FileError> {
         let token = read_secret(source).map_err(|error| FileError::new(&error))?;
         // Otherwise every request would be refused, and nobody would know why.
@@ -83,6 +84,7 @@ impl Fingerprint {
                  without spaces, make one with openssl rand -hex 32"
             )));
         }
+
         let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
         let mac = hmac::sign(&key, token.expose().as_bytes());
         Ok(Self { key, mac })

@@ -31,11 +31,13 @@ impl DepartedMembers {
         if members.is_empty() {
             return;
         }
-        let wanted = self.present.len().saturating_add(self.missing.len());
+
+        let full_size = self.present.len().saturating_add(self.missing.len());
         let left = self.present.difference(&members);
         self.missing.extend(left.map(|name| (name.clone(), now)));
         self.missing.retain(|(name, _)| !members.contains(name));
-        while self.missing.len() > wanted.saturating_sub(members.len()) {
+
+        while self.missing.len() > full_size.saturating_sub(members.len()) {
             self.missing.pop_front();
         }
         self.missing

@@ -14,9 +14,9 @@ use truemirror_domain::status::{MirrorStatus, Status};
 use super::StatusSource;
 use super::departed_members::{DepartedMembers, MissingJson};
 
-const EVERY: Duration = Duration::from_secs(15);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 /// Six hours. A mirror takes about 100 KiB.
-const KEPT: usize = 1440;
+const KEPT_SAMPLES: usize = 1440;
 
 /// The samples of each mirror, by its name, and the processes that earlier samples had.
 #[derive(Debug, Default)]
@@ -53,21 +53,22 @@ struct Lag {
 
 impl Lag {
     fn of(mirror: &MirrorStatus) -> Self {
-        let partitions = mirror.partitions.iter();
         let mirrored = || {
-            let not_stopped = |state| state != PartitionState::Stopped;
-            partitions.clone().filter(move |one| not_stopped(one.state))
+            let partitions = mirror.partitions.iter();
+            partitions.filter(|partition| partition.state != PartitionState::Stopped)
         };
-        let is_minimum =
-            !mirror.source.reachable || mirrored().any(|one| one.known_lag().is_none());
-        let known = mirrored().filter_map(|one| one.known_lag());
-        let sum = known.fold(0, i64::saturating_add);
+
+        let has_unknown_lag = mirrored().any(|partition| partition.known_lag().is_none());
+        let is_minimum = !mirror.source.reachable || has_unknown_lag;
+        let known_lags = mirrored().filter_map(|partition| partition.known_lag());
+        let sum = known_lags.fold(0, i64::saturating_add);
+        let is_telling = mirrored().next().is_some() && (sum > 0 || !is_minimum);
+        let seconds = mirrored().filter_map(|partition| partition.lag_seconds);
+
         Self {
-            records: (mirrored().next().is_some() && (sum > 0 || !is_minimum)).then_some(sum),
+            records: is_telling.then_some(sum),
             is_minimum,
-            seconds: mirrored()
-                .filter_map(|one| one.lag_seconds)
-                .reduce(f64::max),
+            seconds: seconds.reduce(f64::max),
         }
     }
 }
@@ -77,24 +78,27 @@ impl Series {
         let counted: BTreeMap<_, _> = mirror
             .partitions
             .iter()
-            .map(|one| {
-                let key = (Arc::clone(&one.topic), one.partition);
-                (key, one.records_mirrored)
+            .map(|partition| {
+                let key = (Arc::clone(&partition.topic), partition.partition);
+                (key, partition.records_mirrored)
             })
             .collect();
+
         // A new partition counts from 0, and so does one that has begun anew.
-        let new = counted.iter().map(|(key, count)| {
+        let new_records = counted.iter().map(|(key, count)| {
             let before = self.counted.get(key).filter(|before| *before <= count);
             count.saturating_sub(before.copied().unwrap_or_default())
         });
-        let new = new.fold(0, u64::saturating_add);
+        let new_records = new_records.fold(0, u64::saturating_add);
         let records_per_second = self.samples.back().and_then(|last| {
             let seconds = now.saturating_duration_since(last.at).as_secs_f64();
-            let new = u32::try_from(new).map_or_else(|_| f64::from(u32::MAX), f64::from);
-            (seconds > 0.0).then(|| new / seconds)
+            let new_records =
+                u32::try_from(new_records).map_or_else(|_| f64::from(u32::MAX), f64::from);
+            (seconds > 0.0).then(|| new_records / seconds)
         });
+
         self.counted = counted;
-        if self.samples.len() >= KEPT {
+        if self.samples.len() >= KEPT_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back(Sample {
@@ -111,7 +115,7 @@ impl History {
     /// # Cancel safety
     /// Dropping the future ends it between two samples.
     pub(super) async fn follow(self: Arc<Self>, status: StatusSource) {
-        let mut ticks = interval(EVERY);
+        let mut ticks = interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -132,12 +136,17 @@ impl History {
 
     /// Mirrors that are not in `status` are forgotten.
     fn add(&self, status: &Status, now: Instant) {
-        let members = status.group.members.iter().map(|one| one.sidecar.clone());
+        let members = status
+            .group
+            .members
+            .iter()
+            .map(|member| member.sidecar.clone());
         self.departed().update(members.collect(), now);
-        let mut lines = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
+
+        let mut series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        series_by_mirror.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
         for mirror in &status.mirrors {
-            lines
+            series_by_mirror
                 .entry(mirror.name.clone())
                 .or_default()
                 .add(mirror, now);
@@ -146,24 +155,26 @@ impl History {
 
     /// All samples as JSON, the oldest first.
     pub(super) fn encode(&self, now: Instant) -> Result<Vec<u8>, serde_json::Error> {
-        let lines = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
-        let mirrors = lines.iter().map(|(name, line)| {
-            let samples = || line.samples.iter();
+        let series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mirrors = series_by_mirror.iter().map(|(name, series)| {
+            let samples = || series.samples.iter();
             MirrorJson {
                 name,
                 age_seconds: samples()
-                    .map(|one| now.saturating_duration_since(one.at).as_secs())
+                    .map(|sample| now.saturating_duration_since(sample.at).as_secs())
                     .collect(),
-                lag_records: samples().map(|one| one.lag.records).collect(),
-                lag_is_minimum: samples().map(|one| one.lag.is_minimum).collect(),
-                lag_seconds: samples().map(|one| one.lag.seconds.map(short)).collect(),
+                lag_records: samples().map(|sample| sample.lag.records).collect(),
+                lag_is_minimum: samples().map(|sample| sample.lag.is_minimum).collect(),
+                lag_seconds: samples()
+                    .map(|sample| sample.lag.seconds.map(rounded))
+                    .collect(),
                 records_per_second: samples()
-                    .map(|one| one.records_per_second.map(short))
+                    .map(|sample| sample.records_per_second.map(rounded))
                     .collect(),
             }
         });
         serde_json::to_vec(&HistoryJson {
-            interval_seconds: EVERY.as_secs(),
+            interval_seconds: SAMPLE_INTERVAL.as_secs(),
             mirrors: mirrors.collect(),
             missing_processes: self.departed().missing(now),
         })
@@ -171,7 +182,7 @@ impl History {
 }
 
 /// Rounds to one digit: more digits would be most of the response.
-fn short(number: f64) -> f64 {
+fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
@@ -298,7 +309,10 @@ mod tests {
             "lag_is_minimum",
             "lag_seconds",
         ] {
-            assert_eq!(json["mirrors"][0][list].as_array().unwrap().len(), KEPT);
+            assert_eq!(
+                json["mirrors"][0][list].as_array().unwrap().len(),
+                KEPT_SAMPLES
+            );
         }
         history.add(&Status::default(), start);
         assert_eq!(read(2_000)["mirrors"], serde_json::json!([]));

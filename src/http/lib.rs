@@ -3,100 +3,54 @@
 
 mod access;
 mod departed_members;
+mod endpoint;
 mod history;
 mod page;
 mod peers;
+mod sources;
 mod status_json;
 
 use std::convert::Infallible;
-use std::fmt;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use futures::future::BoxFuture;
-use http_body_util::Full;
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{
-    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName,
-    HeaderValue, WWW_AUTHENTICATE,
-};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
-use truemirror_domain::status::Status;
-use truemirror_metrics::Metrics;
 use truemirror_security::{ConnectionLimit, ConnectionPermit, TlsServer};
 
 pub use self::access::{Access, BearerToken};
+use self::endpoint::Endpoint;
 use self::history::History;
 pub use self::peers::PeerResponse;
+pub use self::sources::{
+    MetricsRefresh, PeersSource, Readiness, ReadinessSource, Sources, StatusSource, VerdictsSource,
+};
 
-/// Returns the current state of the process. Called off the async threads; should take milliseconds
-/// at most.
-pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
-
-/// Requests the figures of the other processes. Must end within seconds.
-pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerResponse>> + Send + Sync>;
-
-/// Returns whether the process can do its work. Must be quick.
-pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
-
-/// Brings gauges that grow with time (lag, last contact) up to date before a scrape. Called off the
-/// async threads.
-pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
-
-/// Whether the process can do its own work. An unreachable source does not matter here.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Readiness {
-    /// A message for each unmet condition. If this is empty, the process is ready.
-    pub missing: Vec<String>,
-}
-
-/// Where the endpoint gets what it shows.
-#[derive(Clone)]
-pub struct Sources {
-    /// The metrics.
-    pub metrics: Metrics,
-    /// Called before each scrape.
-    pub refresh: MetricsRefresh,
-    /// For `/readyz`.
-    pub readiness: ReadinessSource,
-    /// For `/api/v1/status`.
-    pub status: StatusSource,
-    /// For `/api/v1/peers`.
-    pub peers: PeersSource,
-}
-
-/// The sources for which [`Sources`] has no field.
-#[derive(Default)]
-pub struct AddedSources {
-    /// Why the state topic takes no writes.
-    pub state_error: Option<watch::Receiver<Option<String>>>,
-    pub verdicts: Option<VerdictsSource>,
-}
-
-/// Inspects the clusters, and returns the JSON of `/api/v1/readiness`. Must end within seconds.
-pub type VerdictsSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
-
-impl fmt::Debug for Sources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sources")
-            .field("metrics", &self.metrics)
-            .finish_non_exhaustive()
-    }
-}
+/// Most connections at the same time. Each costs memory, and more are only needed by clients that
+/// never close theirs. One address gets at most half of them, so that monitoring still finds a
+/// slot. At either limit a new connection replaces the oldest idle connection.
+const MAX_CONNECTIONS: usize = 64;
+/// Time limit for everything before the first byte of a request.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the head of a request, and for the silence between two requests.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest head of a request. hyper's own minimum is 8 KiB.
+const MAX_HEAD_BYTES: usize = 16 << 10;
+/// After this time a connection is shut down, so that a client that never reads cannot keep its
+/// slot.
+const MAX_AGE: Duration = Duration::from_secs(300);
+/// The time that a response in progress gets when its connection is shut down.
+const DRAIN: Duration = Duration::from_secs(2);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the clients that `access` lets in on `listener`, until `stop`. Responses in progress then
 /// get a moment to finish.
@@ -107,7 +61,6 @@ impl fmt::Debug for Sources {
 pub async fn serve(
     listener: TcpListener,
     sources: Sources,
-    added: AddedSources,
     access: Access,
     stop: CancellationToken,
 ) {
@@ -118,19 +71,14 @@ pub async fn serve(
         }
         Err(error) => warn!(%error, "http listening on an unknown address"),
     }
+
     let history = Arc::new(History::default());
     // The set aborts its task when this function ends.
     let mut sampler = JoinSet::new();
     sampler.spawn(Arc::clone(&history).follow(Arc::clone(&sources.status)));
-    let endpoint = Arc::new(Endpoint {
-        sources,
-        added,
-        verdicts: Mutex::default(),
-        history,
-        token,
-        one_at_a_time: Arc::new(Mutex::new(())),
-    });
-    let places = ConnectionLimit::new(MAX_CONNECTIONS);
+    let endpoint = Arc::new(Endpoint::new(sources, history, token));
+
+    let limit = ConnectionLimit::new(MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -141,26 +89,27 @@ pub async fn serve(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let (permit, eviction) = match places.take_idle(peer.ip()) {
+                let (permit, eviction) = match limit.take_idle(peer.ip()) {
                     Ok(taken) => taken,
-                    Err(none) => {
-                        debug!(%peer, ?none, "http connection closed");
+                    Err(error) => {
+                        debug!(%peer, none = ?error, "http connection closed");
                         continue;
                     }
                 };
-                let endpoint = Arc::clone(&endpoint);
-                let tls = tls.clone();
-                let stop = stop.clone();
+
+                let serving = serve_client(
+                    stream,
+                    tls.clone(),
+                    permit,
+                    Arc::clone(&endpoint),
+                    stop.clone(),
+                );
                 connections.spawn(async move {
-                    let serving = async move {
-                        match tls {
-                            None => serve_connection(stream, permit, endpoint, stop).await,
-                            Some(tls) => serve_tls(stream, &tls, permit, endpoint, stop).await,
-                        }
-                    };
                     tokio::select! {
                         biased;
-                        Ok(reached) = eviction => debug!(%peer, ?reached, "idle http connection closed for a new one"),
+                        Ok(reached) = eviction => {
+                            debug!(%peer, ?reached, "idle http connection closed for a new one");
+                        }
                         () = serving => {}
                     }
                 });
@@ -175,6 +124,7 @@ pub async fn serve(
             }
         }
     }
+
     drop(listener);
     let drained = timeout(DRAIN, async {
         while connections.join_next().await.is_some() {}
@@ -188,58 +138,23 @@ pub async fn serve(
     }
 }
 
-/// Most connections at the same time. Each costs memory, and more are only needed by clients that
-/// never close theirs. One address gets at most half of them, so that monitoring still finds a
-/// slot. At either limit a new connection replaces the oldest idle connection.
-const MAX_CONNECTIONS: usize = 64;
-/// Time limit for everything before the first byte of a request.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for the head of a request, and for the silence between two requests.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time a connection is shut down, so that a client that never reads cannot keep its
-/// slot.
-const MAX_AGE: Duration = Duration::from_secs(300);
-const DRAIN: Duration = Duration::from_secs(2);
-const VERDICTS_AGE: Duration = Duration::from_secs(1);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
-const PATHS: &str = "\
-truemirror: paths of this endpoint
-
-/metrics        for Prometheus
-/livez          200 while the process lives
-/readyz         200 when it can work, else 503 with what is missing
-/api/v1/status  mirrors and partitions, as JSON
-/api/v1/peers   partitions of the other processes, as JSON
-/api/v1/history lag and throughput of the last six hours, as JSON
-/api/v1/readiness obstacles to a switch, and tasks, as JSON
-";
-
-struct Endpoint {
-    sources: Sources,
-    added: AddedSources,
-    /// The last verdicts with their time. All readers share one inspection.
-    verdicts: Mutex<Option<(Instant, Bytes)>>,
-    history: Arc<History>,
-    token: Option<BearerToken>,
-    /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones
-    /// wait.
-    one_at_a_time: Arc<Mutex<()>>,
-}
-
-async fn serve_tls(
+/// Makes the TLS handshake if the endpoint has TLS, and serves the connection.
+async fn serve_client(
     stream: TcpStream,
-    tls: &TlsServer,
+    tls: Option<TlsServer>,
     permit: ConnectionPermit,
     endpoint: Arc<Endpoint>,
     stop: CancellationToken,
 ) {
-    let shaken = tokio::select! {
-        shaken = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)) => shaken,
+    let Some(tls) = tls else {
+        return serve_connection(stream, permit, endpoint, stop).await;
+    };
+
+    let handshake = tokio::select! {
+        handshake = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)) => handshake,
         () = stop.cancelled() => return,
     };
-    match shaken {
+    match handshake {
         Ok(Ok(stream)) => serve_connection(stream, permit, endpoint, stop).await,
         // Port scanners and other clients cause this all the time: it is not worth a warning.
         Ok(Err(fault)) => debug!(%fault, "http connection without a TLS handshake"),
@@ -266,12 +181,14 @@ async fn serve_connection(
             Ok::<_, Infallible>(response)
         }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
+
     let ended = tokio::select! {
         ended = connection.as_mut() => Some(ended),
         () = stop.cancelled() => None,
@@ -284,208 +201,10 @@ async fn serve_connection(
             timeout(DRAIN, connection).await.unwrap_or(Ok(()))
         }
     };
+
     if let Err(error) = ended {
         debug!(%error, "http connection ended early");
     }
-}
-
-/// hyper's own minimum is 8 KiB.
-const MAX_HEAD_BYTES: usize = 16 << 10;
-
-impl Endpoint {
-    async fn handle(
-        &self,
-        method: &Method,
-        path: &str,
-        headers: &HeaderMap,
-    ) -> Response<Full<Bytes>> {
-        let is_page = path == "/" && page::is_wanted(headers);
-        // Kubernetes and health checks have no token. The page holds no data, and asks its reader
-        // for the token.
-        let open = is_page || matches!(path, "/livez" | "/readyz");
-        if let Some(token) = &self.token
-            && !open
-            && !token.is_in(headers).await
-        {
-            return unauthorized();
-        }
-        let known = matches!(
-            path,
-            "/" | "/metrics"
-                | "/livez"
-                | "/readyz"
-                | "/api/v1/status"
-                | "/api/v1/peers"
-                | "/api/v1/history"
-                | "/api/v1/readiness"
-        );
-        if known && !matches!(*method, Method::GET | Method::HEAD) {
-            let message = "only GET: nothing can be changed here\n";
-            let response = text(StatusCode::METHOD_NOT_ALLOWED, message);
-            return with(response, ALLOW, "GET, HEAD");
-        }
-        match path {
-            "/" if is_page => {
-                page::response().unwrap_or_else(|error| internal_error(&error.to_string()))
-            }
-            "/" => text(StatusCode::OK, PATHS),
-            "/livez" => text(StatusCode::OK, "ok\n"),
-            "/readyz" => readyz(&(self.sources.readiness)()),
-            "/metrics" => {
-                let sources = self.sources.clone();
-                self.off_thread(METRICS_TEXT, move || {
-                    (sources.refresh)();
-                    Ok(sources.metrics.text()?.into_bytes())
-                })
-                .await
-            }
-            "/api/v1/status" => {
-                let sources = self.sources.clone();
-                let state_error = self
-                    .added
-                    .state_error
-                    .as_ref()
-                    .and_then(|error| error.borrow().clone());
-                self.json(headers, move || {
-                    status_json::encode(&(sources.status)(), state_error.as_deref())
-                })
-                .await
-            }
-            "/api/v1/peers" => {
-                let responses = (self.sources.peers)().await;
-                self.json(headers, move || peers::encode(&responses)).await
-            }
-            "/api/v1/readiness" => {
-                respond(StatusCode::OK, "application/json", self.verdicts().await)
-            }
-            "/api/v1/history" => {
-                let history = Arc::clone(&self.history);
-                self.json(headers, move || history.encode(Instant::now()))
-                    .await
-            }
-            _ => text(StatusCode::NOT_FOUND, "not found; / lists the paths\n"),
-        }
-    }
-
-    async fn verdicts(&self) -> Bytes {
-        let mut last = self.verdicts.lock().await;
-        match (&*last, &self.added.verdicts) {
-            (Some((at, json)), _) if at.elapsed() < VERDICTS_AGE => json.clone(),
-            (_, Some(inspect)) => {
-                let json = Bytes::from(inspect().await);
-                *last = Some((Instant::now(), json.clone()));
-                json
-            }
-            (_, None) => Bytes::from_static(br#"{"mirrors":[]}"#),
-        }
-    }
-
-    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000
-    /// partitions are megabytes.
-    async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
-    where
-        F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
-    {
-        let is_packed = takes_gzip(headers);
-        let work = move || {
-            let bytes = work()?;
-            if !is_packed {
-                return Ok(bytes);
-            }
-            let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-            packed.write_all(&bytes)?;
-            Ok(packed.finish()?)
-        };
-        let response = self.off_thread("application/json", work).await;
-        if is_packed && response.status() == StatusCode::OK {
-            return with(response, CONTENT_ENCODING, "gzip");
-        }
-        response
-    }
-
-    async fn off_thread<F>(&self, content_type: &'static str, work: F) -> Response<Full<Bytes>>
-    where
-        F: FnOnce() -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    {
-        // The guard stays until the work is done. If a client hangs up, a second gathering must not
-        // start beside the first.
-        let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
-        let done = tokio::task::spawn_blocking(move || {
-            let result = work();
-            drop(guard);
-            result
-        });
-        let reason = match done.await {
-            Ok(Ok(bytes)) => return respond(StatusCode::OK, content_type, Bytes::from(bytes)),
-            Ok(Err(error)) => error.to_string(),
-            Err(error) => error.to_string(),
-        };
-        internal_error(&reason)
-    }
-}
-
-fn internal_error(reason: &str) -> Response<Full<Bytes>> {
-    warn!(error = %reason, "http answer could not be built");
-    text(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        "the answer could not be built; the log says why\n",
-    )
-}
-
-/// True if the client accepts gzip by name, and not with the weight 0.
-fn takes_gzip(headers: &HeaderMap) -> bool {
-    let accepted = headers.get(ACCEPT_ENCODING).map(HeaderValue::to_str);
-    let Some(Ok(accepted)) = accepted else {
-        return false;
-    };
-    accepted.split(',').any(|coding| {
-        let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
-        let weight = weight.trim().strip_prefix("q=").map(str::parse::<f32>);
-        name.trim().eq_ignore_ascii_case("gzip")
-            && matches!(weight, Some(Ok(weight)) if weight > 0.0)
-    })
-}
-
-/// Refuses a request without the token. The response is the same for every path, so it does not
-/// show which paths exist.
-fn unauthorized() -> Response<Full<Bytes>> {
-    let message =
-        "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";
-    with(
-        text(StatusCode::UNAUTHORIZED, message),
-        WWW_AUTHENTICATE,
-        "Bearer",
-    )
-}
-
-fn readyz(readiness: &Readiness) -> Response<Full<Bytes>> {
-    if readiness.missing.is_empty() {
-        return text(StatusCode::OK, "ok\n");
-    }
-    let body = format!("not ready\n- {}\n", readiness.missing.join("\n- "));
-    text(StatusCode::SERVICE_UNAVAILABLE, body)
-}
-
-fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    respond(status, PLAIN_TEXT, body.into())
-}
-
-fn respond(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body));
-    *response.status_mut() = status;
-    let response = with(response, CONTENT_TYPE, content_type);
-    with(response, CACHE_CONTROL, "no-store")
-}
-
-/// Adds a header to a response.
-fn with(
-    mut response: Response<Full<Bytes>>,
-    name: HeaderName,
-    value: &'static str,
-) -> Response<Full<Bytes>> {
-    let value = HeaderValue::from_static(value);
-    response.headers_mut().insert(name, value);
-    response
 }
 
 #[cfg(test)]
@@ -494,16 +213,20 @@ mod tests {
     use std::net::SocketAddr;
     use std::path::Path;
 
+    use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpSocket;
-    use truemirror_config::{ClientTls, Identity, SecretSource, ServerTls};
+    use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
     use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+    use truemirror_domain::status::Status;
     use truemirror_domain::status::{
         ClusterStatus, GroupStatus, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     };
     use truemirror_domain::types::BrokerId;
+    use truemirror_metrics::Metrics;
     use truemirror_security::{CertificateFacts, TlsClient};
 
+    use super::endpoint::{PATHS, takes_gzip};
     use super::*;
 
     struct Running {
@@ -531,15 +254,11 @@ mod tests {
             readiness: Arc::new(move || readiness.clone()),
             status: Arc::new(status),
             peers: Arc::new(|| Box::pin(async { Vec::new() })),
+            state_error: None,
+            verdicts: None,
         };
         let mut task = JoinSet::new();
-        task.spawn(serve(
-            listener,
-            sources,
-            AddedSources::default(),
-            access,
-            stop.clone(),
-        ));
+        task.spawn(serve(listener, sources, access, stop.clone()));
         Running { addr, stop, task }
     }
 
@@ -856,22 +575,24 @@ mod tests {
     /// A certificate for localhost in `dir`, which is its own authority.
     fn certificate(dir: &Path) -> ServerTls {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let cert_file = dir.join("tls.crt");
+        let key_file = dir.join("tls.key");
+        std::fs::write(&cert_file, made.cert.pem()).unwrap();
+        std::fs::write(&key_file, made.signing_key.serialize_pem()).unwrap();
         let identity = Identity {
-            cert_file: dir.join("tls.crt"),
-            key_file: dir.join("tls.key"),
+            cert_file: cert_file.into(),
+            key_file: key_file.into(),
             key_password: None,
         };
-        std::fs::write(&identity.cert_file, made.cert.pem()).unwrap();
-        std::fs::write(&identity.key_file, made.signing_key.serialize_pem()).unwrap();
         ServerTls {
             identity,
             client_ca_file: None,
         }
     }
 
-    fn client(ca_file: &Path) -> TlsClient {
+    fn client(ca_file: &Location) -> TlsClient {
         let tls = ClientTls {
-            ca_file: Some(ca_file.to_owned()),
+            ca_file: Some(ca_file.clone()),
             identity: None,
             verify_hostname: true,
         };

@@ -1,7 +1,12 @@
 //! Code that exists only for callers of the released API. Must not be used by the program.
 
 pub(crate) mod cli;
+pub(crate) mod config;
+pub(crate) mod http;
+pub(crate) mod listener;
 pub(crate) mod logs;
 pub(crate) mod reasons;
 pub(crate) mod renamed;
+pub(crate) mod security;
+pub(crate) mod takeover;
 pub(crate) mod tasks;

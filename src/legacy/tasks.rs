@@ -1,51 +1,146 @@
-//! The daemon and its tasks without their later arguments.
+//! The daemon and its tasks with the released configuration, and without their later arguments.
 
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use truemirror_app::AppError;
-use truemirror_config::{AclFilter, Config, FullConfig, NameFilter};
-use truemirror_coordinator::Upstream;
+use truemirror_config::{OnUnselected, Verify};
+use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::topics::desired::TopicSet;
-use truemirror_http::{Access, AddedSources, Sources};
-use truemirror_mirror::MirrorParts;
-use truemirror_sync::groups::{
-    SwitchRounds, {self},
-};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_metrics::Metrics;
+use truemirror_sync::access::read_only::ReadOnly;
+use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::context::MirrorContext;
-use truemirror_sync::topics::{
-    TopicsError, TopicsOptions, {self},
-};
+use truemirror_sync::topics::{self, TopicsError};
+
+use super::config::filters::{AclFilter, NameFilter, NamePatterns};
+use super::config::tables::{Config, Mirror};
+use super::takeover::Takeover;
+use crate::domain::forecast::{Forecast, StopTime};
 
 /// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors of `path` on SIGHUP and after a
-/// change of the file. Keys for which [`Config`] has no field come from this file.
+/// change of the file. Keys for which [`Config`] has no field come from this file, or else from the
+/// text that `config` was read from.
 pub async fn run_daemon(config: Config, path: &Path) -> Result<(), AppError> {
-    let in_file = path
-        .is_file()
-        .then(|| FullConfig::load(path).ok())
-        .flatten();
-    let mut full = in_file.unwrap_or_else(|| config.clone().into());
-    full.released = config;
-    truemirror_app::run(full, path.to_owned()).await
+    truemirror_app::run(config.into_daemon_config(path), path.to_owned()).await
 }
 
-/// Serves the clients that `access` lets in on `listener`, until `stop`.
-pub async fn serve_http(
-    listener: TcpListener,
-    sources: Sources,
-    access: Access,
-    stop: CancellationToken,
-) {
-    truemirror_http::serve(listener, sources, AddedSources::default(), access, stop).await;
+/// The configuration of one mirror, and its connections to other parts of the process.
+pub struct MirrorParts {
+    /// The mirror's table in the configuration.
+    pub config: Mirror,
+    /// The maximum size of the records that the mirror holds. It shrinks when there are more
+    /// mirrors.
+    pub memory_bytes: Arc<AtomicUsize>,
+    /// How copies are compared with the source.
+    pub verify: Verify,
+    /// Time limit of one request to either side.
+    pub request_timeout: Duration,
+    /// The cluster that records are copied from.
+    pub source: Cluster,
+    /// The cluster that records are copied to.
+    pub destination: Cluster,
+    /// The source's health.
+    pub source_contact: Arc<Contact>,
+    /// The topics to mirror, as `sync` prepares them.
+    pub topics: watch::Receiver<Arc<TopicSet>>,
+    /// Asks `sync` to hold the configs of a topic.
+    pub hold: mpsc::Sender<Arc<str>>,
+    /// Takes the status of the partitions.
+    pub status: watch::Sender<Arc<MirrorStatus>>,
+    /// Metrics of the process.
+    pub metrics: Metrics,
+    /// The wall clock, in milliseconds since 1970.
+    pub wall_clock_ms: fn() -> i64,
+    /// The states of the partitions in the state topic.
+    pub states: Handle,
+    /// Tells which partitions this process owns.
+    pub group: GroupHandle,
+    /// How long a stop waits if the destination refuses the fence. After this time, a former owner
+    /// that has missed the stop no longer appends.
+    pub unfenced_wait: Duration,
+    /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
+    pub takeover: Option<Takeover>,
+    /// Ends the mirror.
+    pub stop: CancellationToken,
+}
+
+impl fmt::Debug for MirrorParts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MirrorParts")
+            .field("name", &self.config.name)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Copies the partitions of this process until the mirror stops.
 pub async fn run_mirror(parts: MirrorParts) {
-    truemirror_mirror::run(parts, Default::default(), Upstream::default()).await;
+    let parts = truemirror_mirror::MirrorParts {
+        // A late start needs a job that only the daemon runs.
+        config: parts.config.without_later_keys(),
+        memory_bytes: parts.memory_bytes,
+        verify: parts.verify,
+        request_timeout: parts.request_timeout,
+        source: parts.source,
+        destination: parts.destination,
+        source_contact: parts.source_contact,
+        topics: parts.topics,
+        hold: parts.hold,
+        status: parts.status,
+        metrics: parts.metrics,
+        wall_clock_ms: parts.wall_clock_ms,
+        states: parts.states,
+        group: parts.group,
+        unfenced_wait: parts.unfenced_wait,
+        takeover: parts.takeover.map(|takeover| takeover.0),
+        stop: parts.stop,
+    };
+
+    truemirror_mirror::run(parts, Upstream::default()).await;
+}
+
+/// The settings for the topics of one mirror.
+#[derive(Clone, Debug)]
+pub struct TopicsOptions {
+    /// Which topics are mirrored.
+    pub filter: NameFilter,
+    /// The filters of earlier configurations. Topics that only these include are stopped.
+    pub earlier: Vec<NameFilter>,
+    /// Topic configs that are not copied.
+    pub config_exclude: NamePatterns,
+    /// The replication factor of created topics; -1: the destination's default.
+    pub replication_factor: i16,
+    /// The policy for a destination topic that differs from its source.
+    pub on_divergence: OnDivergence,
+    /// Saves the records that only the destination has, before a topic is deleted.
+    pub rescue: bool,
+    /// Offsets that may be filled in front of a log that begins above 0.
+    pub prefix_limit: i64,
+    /// The name of the state topic. The source has one too if it is the destination of other
+    /// mirrors.
+    pub state_topic: Arc<str>,
+    /// Identifies the mirror's settings: a process warns if the mirror's coordinator has others.
+    pub fingerprint: i64,
+    /// Cancelled after the first attempt to list both clusters, unless they are the same cluster.
+    /// Until then nothing is created anywhere.
+    pub compared: CancellationToken,
+    /// Syncs committed offsets a last time before other clients may write to a stopped topic.
+    /// Absent if groups are not synced.
+    pub last_round: Option<LastRound>,
+    /// Removes the ACL that denies writes to a stopped topic.
+    pub read_only: Arc<ReadOnly>,
+    /// Removes the end of logs. Absent without `[destination.takeover]`.
+    pub takeover: Option<Takeover>,
 }
 
 /// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`.
@@ -56,20 +151,51 @@ pub async fn run_topics(
     sets: watch::Sender<Arc<TopicSet>>,
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
+    let options = topics::TopicsOptions {
+        filter: options.filter.into(),
+        earlier: options.earlier.into_iter().map(Into::into).collect(),
+        config_exclude: options.config_exclude.into(),
+        replication_factor: options.replication_factor,
+        on_divergence: options.on_divergence,
+        rescue: options.rescue,
+        prefix_limit: options.prefix_limit,
+        state_topic: options.state_topic,
+        fingerprint: options.fingerprint,
+        compared: options.compared,
+        last_round: options.last_round,
+        read_only: options.read_only,
+        takeover: options.takeover.map(|takeover| takeover.0),
+    };
+
     topics::run(
         context,
         options,
         Upstream::default(),
-        Default::default(),
+        OnUnselected::default(),
         sets,
         hold_wanted,
     )
     .await
 }
 
+/// Copies the configs of topics, except those of `exclude`, until the mirror stops.
+pub async fn run_configs(
+    context: MirrorContext,
+    exclude: NamePatterns,
+    hold: mpsc::Sender<Arc<str>>,
+) {
+    let configs = truemirror_sync::configs::ConfigSync {
+        context,
+        exclude: exclude.into(),
+        hold,
+        upstream: Upstream::default(),
+    };
+    configs.run().await;
+}
+
 /// Copies the ACLs that fit `filter` until the mirror stops.
 pub async fn run_acls(context: MirrorContext, filter: AclFilter) {
-    truemirror_sync::access::acls::run(context, filter, Upstream::default()).await;
+    truemirror_sync::access::acls::run(context, filter.into(), Upstream::default()).await;
 }
 
 /// Copies the committed offsets of the groups that fit `filter` until the mirror stops.
@@ -80,5 +206,37 @@ pub async fn run_groups(
     wanted: mpsc::Receiver<(Arc<str>, oneshot::Sender<()>)>,
 ) {
     let (_, switch_rounds) = SwitchRounds::channel();
-    groups::run(context, Some(filter), interval, wanted, switch_rounds).await;
+    groups::run(
+        context,
+        Some(filter.into()),
+        interval,
+        wanted,
+        switch_rounds,
+    )
+    .await;
+}
+
+/// Makes forecasts for one mirror. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Forecaster(truemirror_failover::forecast::Forecaster);
+
+impl Forecaster {
+    /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is
+    /// `mirror.fetch.max_wait`.
+    pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
+        let groups = groups.map(Into::into);
+        Self(truemirror_failover::forecast::Forecaster::new(
+            context, groups, long_poll,
+        ))
+    }
+
+    /// The estimated time of a stop of all topics. Sends no request.
+    pub fn stop_time(&self) -> StopTime {
+        self.0.stop_time()
+    }
+
+    /// Reads both clusters. Takes less than 30 s, also if a cluster is silent.
+    pub async fn forecast(&self) -> Forecast {
+        self.0.forecast().await
+    }
 }

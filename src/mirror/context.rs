@@ -10,7 +10,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_config as config;
-use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::side::Side;
 use truemirror_domain::status::MirrorStatus;
@@ -89,7 +88,6 @@ pub(crate) struct Context {
     pub(crate) members: Members,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
-    pub(crate) added: AddedMirrorKeys,
     pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
@@ -99,14 +97,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
+    pub(crate) fn new(parts: MirrorParts, upstream: Upstream) -> Self {
         Self {
             name: parts.config.name.as_str().into(),
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
             members: Members::default(),
             upstream,
-            added,
             shared_topics: SharedTopics::default(),
             producer_expiration: None,
             started_at: Instant::now(),
@@ -141,7 +138,8 @@ impl Context {
 
     /// True if several batches of the source topic may become one batch.
     pub(crate) fn may_join(&self, topic: &str) -> bool {
-        !self.added.join_exclude.matches(topic) && !self.shared_topics.may_have(topic)
+        !self.parts.config.topics.is_excluded_from_joins(topic)
+            && !self.shared_topics.may_have(topic)
     }
 
     /// Raises a counter whose labels are the mirror and `label`.

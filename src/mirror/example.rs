@@ -54,7 +54,8 @@ pub fn parts(
     metrics: Metrics,
 ) -> (MirrorParts, Channels) {
     // Its regular expressions are slow to build, and the model starts many mirrors.
-    static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
+    static PARSED: LazyLock<Config> =
+        LazyLock::new(|| Config::parse("test", CONFIG, None).unwrap());
     let mut config = PARSED.clone();
     config.verify.enabled = false;
 

@@ -50,7 +50,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
@@ -87,8 +86,8 @@ pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 #[truemirror_host::boxed]
-pub async fn run(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) {
-    Mirror::new(parts, added, upstream).run().await;
+pub async fn run(parts: MirrorParts, upstream: Upstream) {
+    Mirror::new(parts, upstream).run().await;
 }
 
 struct Mirror {
@@ -118,8 +117,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
-        let cx = Context::new(parts, added, upstream);
+    fn new(parts: MirrorParts, upstream: Upstream) -> Self {
+        let cx = Context::new(parts, upstream);
 
         let mut effects = Effects::default();
         for timer in [

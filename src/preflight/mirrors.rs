@@ -81,7 +81,7 @@ impl<'c> Endpoint<'c> {
     pub fn source(config: &'c Config, mirror: &'c Mirror) -> Self {
         Self {
             side: Side::Source,
-            prefix: Some(mirror.topics.filter.prefix()),
+            prefix: Some(&mirror.topics.filter.prefix),
             servers: &mirror.source.bootstrap_servers,
             security: &mirror.source.security,
             connection: &config.destination.connection,

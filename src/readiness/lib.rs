@@ -22,10 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use truemirror_config::{FullConfig, Mirror, NamePatterns};
+use truemirror_config::{Config, Mirror, NamePatterns};
 use truemirror_coordinator::{Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction as Side;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -76,7 +77,7 @@ pub struct Inspector {
     group: Arc<str>,
     state_topic: String,
     /// These have the source first.
-    names: [String; 2],
+    names: BySide<String>,
     clusters: [Cluster; 2],
     states: ReadModel,
     selector: TopicSelector,
@@ -86,7 +87,7 @@ pub struct Inspector {
 impl Inspector {
     /// `states` is the state topic of the destination, and `upstream` that of the source.
     pub fn new(
-        config: &FullConfig,
+        config: &Config,
         mirror: &Mirror,
         clusters: [&Cluster; 2],
         (states, upstream): (&ReadModel, &Upstream),
@@ -97,7 +98,7 @@ impl Inspector {
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter)
                 .with_origins(upstream, destination),
             mirror: mirror.clone(),
-            ignored_principals: config.added_keys(&mirror.name).ignore_principals,
+            ignored_principals: mirror.acls.ignore_principals.clone(),
             group: config.group.id.as_str().into(),
             state_topic: config.state.topic.clone(),
             names: config.cluster_names(mirror),
@@ -112,7 +113,10 @@ impl Inspector {
     #[truemirror_host::boxed]
     pub async fn inspect(&self, depth: Depth, patience: Duration) -> Vec<Verdict> {
         let [source, destination] = &self.clusters;
-        let [from, to] = &self.names;
+        let BySide {
+            source: from,
+            destination: to,
+        } = &self.names;
         let (source, destination) = tokio::join!(
             Seen::read(
                 source,

@@ -82,7 +82,7 @@ impl Direction<'_> {
         // A switch first copies the selected ACLs.
         let copied = acls
             .difference(&at_source)
-            .filter(|rule| self.inspector.mirror.acls.matches(rule));
+            .filter(|rule| self.inspector.mirror.acls.filter.matches(rule));
         let there = destination
             .acls
             .as_ref()

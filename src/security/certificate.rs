@@ -3,7 +3,6 @@
 //! trusted.
 
 use std::io;
-use std::path::Path;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -15,10 +14,8 @@ use truemirror_domain::error_chain::chain;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, read_secret_at};
-use super::store::{
-    Chain, {self},
-};
+use super::secret::{Secret, read_secret};
+use super::store::{self, Chain};
 use super::watched::FileError;
 
 /// The largest certificate file or store that is read. The authorities that a system trusts take
@@ -52,88 +49,104 @@ impl CertificateFacts {
 
 /// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No
 /// certificate is an error.
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let location = Location::of(path);
-    if matches!(location, Location::File(_)) && path.is_dir() {
-        let found = rustls_native_certs::load_certs_from_paths(None, Some(path)).certs;
-        let found = Some(found).filter(|found| !found.is_empty());
-        return found.ok_or_else(|| content(&location, "is a directory without certificates"));
+pub(super) fn read_certificates(
+    location: &Location,
+) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    if let Location::File(path) = location
+        && path.is_dir()
+    {
+        let certificates = rustls_native_certs::load_certs_from_paths(None, Some(path)).certs;
+        if certificates.is_empty() {
+            return Err(unusable(location, "is a directory without certificates"));
+        }
+        return Ok(certificates);
     }
-    let bytes = read_content(&location)?;
+
+    let bytes = read_content(location)?;
     if !store::is_store(&bytes) {
-        return pem_certificates(&location, &bytes);
+        return pem_certificates(location, &bytes);
     }
-    let password = read_password(&location, location.password())?;
+
+    let password = read_password(location, location.password())?;
     store::trusted(&bytes, password.as_ref().map(Secret::expose))
-        .map_err(|cause| content(&location, cause))
+        .map_err(|cause| unusable(location, cause))
 }
 
 /// Reads our certificate with its issuers, and its key.
 pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
-    let location = Location::of(&identity.cert_file);
-    let bytes = read_content(&location)?;
+    let location = &identity.cert_file;
+    let bytes = read_content(location)?;
     if !store::is_store(&bytes) {
-        return Ok((pem_certificates(&location, &bytes)?, read_key(identity)?));
+        return Ok((pem_certificates(location, &bytes)?, read_key(identity)?));
     }
-    let password = read_password(&location, location.password())?;
-    let key_password = read_key_password(&location, identity)?;
+
+    let password = read_password(location, location.password())?;
+    let key_password = read_password(location, identity.key_password.as_ref())?;
     let password = password.as_ref().map(Secret::expose);
-    store::identity(&bytes, password, key_password.as_ref().map(Secret::expose))
-        .map_err(|cause| content(&location, cause))
+    let key_password = key_password.as_ref().map(Secret::expose);
+    store::identity(&bytes, password, key_password).map_err(|cause| unusable(location, cause))
 }
 
 /// True for a key store that opens, although [`read_chain`] fails: a JKS store has a password of
 /// its own for its only key.
 pub(super) fn has_locked_key(identity: &Identity) -> bool {
-    let location = Location::of(&identity.cert_file);
-    let password = read_password(&location, location.password()).ok().flatten();
-    let both = read_content(&location).ok().zip(password);
-    both.is_some_and(|(bytes, password)| store::has_one_jks_key(&bytes, password.expose()))
+    let location = &identity.cert_file;
+    match (
+        read_password(location, location.password()),
+        read_content(location),
+    ) {
+        (Ok(Some(password)), Ok(bytes)) => store::has_one_jks_key(&bytes, password.expose()),
+        _ => false,
+    }
 }
 
 fn pem_certificates(
     location: &Location,
     bytes: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(content(
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
+    match certificates {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        Ok(_) => Err(unusable(
             location,
             "has no certificate in PEM form, and is no JKS or PKCS12 store",
         )),
-        Err(_) => Err(content(location, "is not a complete PEM file")),
+        Err(_) => Err(unusable(location, "is not a complete PEM file")),
     }
 }
 
 /// Reads the private key of an identity from PEM, and decrypts it if it is encrypted.
 fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
-    let location = Location::of(&identity.key_file);
-    let bytes = read_content(&location)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| content(&location, "is no PEM file"))?;
-    if let Some((_, body)) = pem_blocks(text).find(|(label, _)| *label == "ENCRYPTED PRIVATE KEY") {
-        let Some(password) = read_key_password(&location, identity)? else {
-            return Err(content(
-                &location,
+    let location = &identity.key_file;
+    let bytes = read_content(location)?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| unusable(location, "is no PEM file"))?;
+
+    let encrypted = pem_blocks(text).find(|(label, _)| *label == "ENCRYPTED PRIVATE KEY");
+    if let Some((_, body)) = encrypted {
+        let Some(password) = read_password(location, identity.key_password.as_ref())? else {
+            return Err(unusable(
+                location,
                 "is encrypted, and no key_password_file is set (in a properties file: \
                  ssl.key.password)",
             ));
         };
-        return decrypt(&body, &password).map_err(|cause| content(&location, cause));
+        return decrypt(&body, &password).map_err(|cause| unusable(location, cause));
     }
+
     if text.contains("Proc-Type:") {
-        return Err(content(
-            &location,
+        return Err(unusable(
+            location,
             "is encrypted in OpenSSL's old form: convert it with openssl pkcs8 -topk8",
         ));
     }
     PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|_| content(&location, "has no private key in PEM form"))
+        .map_err(|_| unusable(location, "has no private key in PEM form"))
 }
 
 fn decrypt(base64: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, &'static str> {
     const UNSUPPORTED: &str = "has an encryption that truemirror does not support: convert it \
                                with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+
     let der = BASE64_STANDARD
         .decode(base64)
         .map_err(|_| "has no valid encrypted key")?;
@@ -144,35 +157,40 @@ fn decrypt(base64: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, &'
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
-fn read_key_password(of: &Location, identity: &Identity) -> Result<Option<Secret>, FileError> {
-    let place = identity.key_password.as_ref().map(SecretSource::location);
-    read_password(of, place.as_ref())
-}
-
-fn read_password(of: &Location, place: Option<&Location>) -> Result<Option<Secret>, FileError> {
-    place.map(read_secret_at).transpose().map_err(|error| {
+/// Reads the password that opens the store or the key at `location`, if it has one.
+fn read_password(
+    location: &Location,
+    source: Option<&SecretSource>,
+) -> Result<Option<Secret>, FileError> {
+    source.map(read_secret).transpose().map_err(|error| {
         let error = chain(&error);
-        FileError::of(format!("the password for {of} is missing: {error}"))
+        FileError::of(format!("the password for {location} is missing: {error}"))
     })
 }
 
 /// Reads a store as it is, or PEM in UTF-8 with its line breaks.
 fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    let (Location::File(file) | Location::Store { file, .. }) = location else {
-        let text = read_secret_at(location).map_err(|error| FileError::new(&error))?;
-        return Ok(with_line_breaks(text.expose()));
+    let file = match location {
+        Location::File(file) | Location::Store { file, .. } => file,
+        Location::Property(property) => {
+            let source = SecretSource::Property(property.clone());
+            let text = read_secret(&source).map_err(|error| FileError::new(&error))?;
+            return Ok(with_line_breaks(text.expose()));
+        }
     };
-    let unreadable = |error: io::Error| content(location, &format!("cannot be read: {error}"));
+
+    let unreadable = |error: io::Error| unusable(location, &format!("cannot be read: {error}"));
     if location.password().is_some() {
         refuse_pipe(file).map_err(unreadable)?;
     }
     let bytes = read_limited(file, LARGEST_BUNDLE_BYTES).map_err(unreadable)?;
+
     // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have
     // any encoding.
     if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
         return Ok(bytes);
     }
-    let text = decode(&bytes).map_err(|_| content(location, "is no PEM file"))?;
+    let text = decode(&bytes).map_err(|_| unusable(location, "is no PEM file"))?;
     Ok(Zeroizing::new(text.into_owned().into_bytes()))
 }
 
@@ -207,13 +225,13 @@ fn with_line_breaks(text: &str) -> Zeroizing<Vec<u8>> {
     pem
 }
 
-fn content(location: &Location, what: &str) -> FileError {
+fn unusable(location: &Location, what: &str) -> FileError {
     FileError::of(format!("{location} {what}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
+    use std::path::{Path, PathBuf};
 
     use truemirror_config::Security;
 
@@ -235,8 +253,8 @@ mod tests {
             SecretSource::File(path)
         });
         let identity = Identity {
-            cert_file: PathBuf::new(),
-            key_file: key_file(name),
+            cert_file: PathBuf::new().into(),
+            key_file: key_file(name).into(),
             key_password: password,
         };
         let key = read_key(&identity).map_err(|error| error.to_string())?;
@@ -271,9 +289,12 @@ mod tests {
         ] {
             let text = format!("security.protocol=SSL\nssl.key.password=secret\n{keys}");
             std::fs::write(&path, text).unwrap();
-            let tls = Security::load(&path).unwrap().tls.unwrap();
+            let tls = Security::load(&path, None).unwrap().tls.unwrap();
             let (certificates, _) = read_chain(&tls.identity.unwrap()).unwrap();
-            assert_eq!(certificates, read_certificates(&store).unwrap());
+            assert_eq!(
+                certificates,
+                read_certificates(&store.clone().into()).unwrap()
+            );
         }
     }
 
@@ -288,9 +309,10 @@ mod tests {
             .unwrap();
         let count = (300 << 10) / certificate.pem().len();
         std::fs::write(&path, certificate.pem().repeat(count)).unwrap();
-        assert_eq!(read_certificates(&path).unwrap().len(), count);
-        assert_eq!(read_certificates(dir.path()).unwrap().len(), 1);
-        let endless = read_certificates(Path::new("/dev/zero")).unwrap_err();
+        let read = |path: &Path| read_certificates(&Location::File(path.to_owned()));
+        assert_eq!(read(&path).unwrap().len(), count);
+        assert_eq!(read(dir.path()).unwrap().len(), 1);
+        let endless = read(Path::new("/dev/zero")).unwrap_err();
         assert!(endless.to_string().contains("larger than 16 MiB"));
     }
 

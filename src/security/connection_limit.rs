@@ -81,6 +81,7 @@ impl ConnectionLimit {
     fn admit(&self, address: IpAddr) -> Result<(ConnectionPermit, Eviction), ConnectionLimitError> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         taken.make_room(address, self.limit)?;
+
         let (evict, eviction) = oneshot::channel();
         let slot = Slot {
             address,
@@ -89,6 +90,7 @@ impl ConnectionLimit {
         };
         let id = taken.tick();
         taken.slots.insert(id, slot);
+
         let permit = ConnectionPermit {
             id,
             taken: Arc::clone(&self.taken),
@@ -111,6 +113,7 @@ impl Taken {
             let count = counts.entry(slot.address).or_default();
             *count = count.saturating_add(1);
         }
+
         let count = |of: IpAddr| counts.get(&of).copied().unwrap_or(0);
         let half = limit.div_ceil(2);
         let has_half = count(address) >= half;
@@ -121,12 +124,15 @@ impl Taken {
         } else {
             return Ok(());
         };
-        let (_, _, id) = self
+
+        // An address that has its half may only replace one of its own connections.
+        let candidates = self
             .slots
             .iter()
-            .filter(|(_, slot)| !has_half || slot.address == address)
-            .filter_map(|(id, slot)| Some((Reverse(count(slot.address)), slot.idle_since?, *id)))
-            .min()
+            .filter(|(_, slot)| !has_half || slot.address == address);
+        let idle = candidates.filter(|(_, slot)| slot.idle_since.is_some());
+        let (&id, _) = idle
+            .min_by_key(|(_, slot)| (Reverse(count(slot.address)), slot.idle_since))
             .ok_or(reached)?;
         if let Some(slot) = self.slots.remove(&id) {
             // The connection may be ending already.

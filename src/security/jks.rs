@@ -8,6 +8,10 @@ use zeroize::Zeroizing;
 /// The first bytes of a store.
 pub(super) const MAGIC: &[u8] = b"\xfe\xed\xfe\xed";
 
+/// The kinds of entries.
+const PRIVATE_KEY: u32 = 1;
+const TRUSTED_CERTIFICATE: u32 = 2;
+
 /// A parsed store. Only its keys are encrypted.
 pub(super) struct Jks<'b> {
     pub(super) entries: Vec<Entry<'b>>,
@@ -51,10 +55,11 @@ impl<'b> Reader<'b> {
         let _alias = self.text()?;
         let _date = self.bytes(8)?;
         let (key, count) = match kind {
-            1 => (Some(self.data()?), self.number()?),
-            2 => (None, 1),
+            PRIVATE_KEY => (Some(self.data()?), self.number()?),
+            TRUSTED_CERTIFICATE => (None, 1),
             _ => return None,
         };
+
         let mut certificates = Vec::new();
         for _ in 0..count {
             if version == 2 {
@@ -71,11 +76,15 @@ impl<'b> Jks<'b> {
     /// `None` if the store is damaged.
     pub(super) fn parse(bytes: &'b [u8]) -> Option<Self> {
         let mut reader = Reader(bytes.strip_prefix(MAGIC)?);
-        let version = reader.number().filter(|found| matches!(*found, 1 | 2))?;
+        let version = reader
+            .number()
+            .filter(|version| matches!(*version, 1 | 2))?;
+
         let mut entries = Vec::new();
         for _ in 0..reader.number()? {
             entries.push(reader.entry(version)?);
         }
+
         Some(Self {
             entries,
             content: bytes.get(..bytes.len().checked_sub(reader.0.len())?)?,
@@ -95,6 +104,8 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Zeroizing<
     let data = info.as_sequence().ok()?.get(1)?.as_slice().ok()?;
     let (salt, rest) = data.split_at_checked(SHA1_OUTPUT_LEN)?;
     let (secret, checksum) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?;
+
+    // Each block is masked with a hash of the password and of the mask before it.
     let mut key = Zeroizing::new(secret.to_vec());
     let mut mask = sha1(password, &[salt]);
     for block in key.chunks_mut(SHA1_OUTPUT_LEN) {
@@ -103,6 +114,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Zeroizing<
         }
         mask = sha1(password, &[mask.as_ref()]);
     }
+
     let is_right = sha1(password, &[key.as_slice()]).as_ref() == checksum.as_slice();
     is_right.then_some(key)
 }

@@ -3,12 +3,10 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{Location, SecretSource, decode};
+use truemirror_config::{SecretSource, decode};
 use zeroize::Zeroizing;
 
 /// The longest secret that is read. The limit ends the reading of an endless file, such as
@@ -72,48 +70,45 @@ pub enum SecretError {
 /// # Errors
 /// See [`SecretError`].
 pub fn read_secret(source: &SecretSource) -> Result<Secret, SecretError> {
-    read_secret_at(&source.location())
-}
-
-pub(super) fn read_secret_at(location: &Location) -> Result<Secret, SecretError> {
-    match location {
-        Location::Property(property) => {
-            let unreadable = |cause: String| SecretError::File {
+    match source {
+        SecretSource::Property(property) => {
+            let unreadable = |error| SecretError::File {
                 path: property.file.clone(),
-                source: io::Error::other(cause),
+                source: io::Error::other(error),
             };
             property.read().map(Secret).map_err(unreadable)
         }
-        Location::Keytab(keytab) => Err(SecretError::NotASecret {
-            path: keytab.file.clone(),
-            what: "it is a keytab",
-        }),
-        Location::Env(name) => match std::env::var(name) {
+        SecretSource::Env(name) => match std::env::var(name) {
             Ok(text) if !text.is_empty() => Ok(text.into()),
             _ => Err(SecretError::Env { name: name.clone() }),
         },
-        Location::File(path) | Location::Store { file: path, .. } => {
-            let bytes = read_file(path).map_err(|source| SecretError::File {
-                path: path.clone(),
-                source,
-            })?;
-            let not = |what| SecretError::NotASecret {
-                path: path.clone(),
-                what,
-            };
-            if u64::try_from(bytes.len()).is_ok_and(|length| length > LONGEST_BYTES) {
-                return Err(not("it is larger than 64 KiB"));
-            }
-            let text = Secret::from(decode(&bytes).map_err(not)?.into_owned());
-            let text = text.expose();
-            let text = text.strip_suffix('\n').unwrap_or(text);
-            let text = text.strip_suffix('\r').unwrap_or(text);
-            if text.is_empty() {
-                return Err(not("it is empty"));
-            }
-            Ok(text.to_owned().into())
-        }
+        SecretSource::File(path) => read_secret_file(path),
     }
+}
+
+fn read_secret_file(path: &Path) -> Result<Secret, SecretError> {
+    let not_a_secret = |what| SecretError::NotASecret {
+        path: path.to_owned(),
+        what,
+    };
+
+    let bytes = read_file(path).map_err(|source| SecretError::File {
+        path: path.to_owned(),
+        source,
+    })?;
+    if u64::try_from(bytes.len()).is_ok_and(|length| length > LONGEST_BYTES) {
+        return Err(not_a_secret("it is larger than 64 KiB"));
+    }
+
+    // As a `Secret`, the decoded copy is wiped too.
+    let content = Secret::from(decode(&bytes).map_err(not_a_secret)?.into_owned());
+    let text = content.expose();
+    let text = text.strip_suffix('\n').unwrap_or(text);
+    let text = text.strip_suffix('\r').unwrap_or(text);
+    if text.is_empty() {
+        return Err(not_a_secret("it is empty"));
+    }
+    Ok(text.to_owned().into())
 }
 
 /// Reads a file that may hold a secret. Stops one byte above the limit, so that the caller can tell

@@ -9,9 +9,7 @@ use x509_parser::der_parser::parse_der;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::jks::{
-    Jks, {self},
-};
+use super::jks::{self, Jks};
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";
@@ -57,9 +55,11 @@ pub(super) fn trusted(
     bytes: &[u8],
     password: Option<&str>,
 ) -> Result<Vec<CertificateDer<'static>>, &'static str> {
-    let found: Vec<_> = if bytes.starts_with(jks::MAGIC) {
+    let certificates: Vec<_> = if bytes.starts_with(jks::MAGIC) {
         let entries = open_jks(bytes, password)?.entries;
-        let firsts = entries.iter().filter_map(|one| one.certificates.first());
+        let firsts = entries
+            .iter()
+            .filter_map(|entry| entry.certificates.first());
         firsts.copied().map(certificate).collect()
     } else {
         let Pkcs12Archive { keys, certs, .. } = open_pkcs12(bytes, password)?;
@@ -68,10 +68,11 @@ pub(super) fn trusted(
         let bags = bags.filter(|bag| keys.is_empty() || bag.trusted || bag.local_key_id.is_some());
         bags.map(|bag| certificate(bag.cert.as_der())).collect()
     };
-    if found.is_empty() {
+
+    if certificates.is_empty() {
         return Err("has no trusted certificate");
     }
-    Ok(found)
+    Ok(certificates)
 }
 
 /// The only key of a store. Each of both passwords stands in for the other.
@@ -80,29 +81,47 @@ pub(super) fn identity(
     password: Option<&str>,
     key_password: Option<&str>,
 ) -> Result<Chain, &'static str> {
-    let (chain, key): (Vec<_>, _) = if bytes.starts_with(jks::MAGIC) {
-        let entries = open_jks(bytes, password)?.entries;
-        let keys = entries.iter();
-        let (key, chain) = only(keys.filter_map(|one| Some((one.key?, &one.certificates))))?;
-        let password = key_password.or(password);
-        let password = password.ok_or(NO_PASSWORD)?;
-        let key = jks::decrypt_key(key, password).ok_or(
-            "has a key that cannot be decrypted: the password of the key is wrong \
-             (key_password_file, ssl.key.password)",
-        )?;
-        (chain.iter().copied().map(certificate).collect(), key)
+    let (chain, key) = if bytes.starts_with(jks::MAGIC) {
+        jks_key(bytes, password, key_password)?
     } else {
-        let archive = open_pkcs12(bytes, password.or(key_password))?;
-        let key = only(archive.keys.iter())?;
-        let chain = chain_of(key, &archive.certs);
-        (chain, Zeroizing::new(key.key.as_der().to_vec()))
+        pkcs12_key(bytes, password.or(key_password))?
     };
+
     let own = chain.first().ok_or("has a key without a certificate")?;
     let key = match with_public_key(&key, own) {
         Some(complete) => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(complete)),
         None => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec())),
     };
     Ok((chain, key))
+}
+
+/// The certificates of a key, and the key in PKCS #8.
+type StoredKey = (Vec<CertificateDer<'static>>, Zeroizing<Vec<u8>>);
+
+fn jks_key(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<StoredKey, &'static str> {
+    let entries = open_jks(bytes, password)?.entries;
+    let keys = entries
+        .iter()
+        .filter_map(|entry| Some((entry.key?, &entry.certificates)));
+    let (encrypted, chain) = only(keys)?;
+
+    let password = key_password.or(password).ok_or(NO_PASSWORD)?;
+    let key = jks::decrypt_key(encrypted, password).ok_or(
+        "has a key that cannot be decrypted: the password of the key is wrong \
+         (key_password_file, ssl.key.password)",
+    )?;
+    Ok((chain.iter().copied().map(certificate).collect(), key))
+}
+
+fn pkcs12_key(bytes: &[u8], password: Option<&str>) -> Result<StoredKey, &'static str> {
+    let archive = open_pkcs12(bytes, password)?;
+    let key = only(archive.keys.iter())?;
+    let chain = chain_of(key, &archive.certs);
+    Ok((chain, Zeroizing::new(key.key.as_der().to_vec())))
 }
 
 fn certificate(der: &[u8]) -> CertificateDer<'static> {
@@ -130,10 +149,11 @@ fn open_jks<'b>(bytes: &'b [u8], password: Option<&str>) -> Result<Jks<'b>, &'st
 }
 
 fn open_pkcs12(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, &'static str> {
-    // The second is BER with open lengths.
-    if bytes.starts_with(JCEKS_MAGIC) || bytes.starts_with(&[0x30, 0x80]) {
+    let is_ber_with_open_length = bytes.starts_with(&[0x30, 0x80]);
+    if bytes.starts_with(JCEKS_MAGIC) || is_ber_with_open_length {
         return Err(UNSUPPORTED);
     }
+
     let archive = Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default());
     archive.map_err(|error| match error {
         Pkcs12Error::MacError(_) | Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => {
@@ -157,16 +177,17 @@ fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<
     let mut next = bags
         .iter()
         .find(|bag| bag.local_key_id.as_deref() == id && !bag.trusted);
+
     let mut chain = Vec::new();
     while let Some(bag) = next {
-        let found = certificate(bag.cert.as_der());
-        if chain.contains(&found) {
+        let link = certificate(bag.cert.as_der());
+        if chain.contains(&link) {
             break;
         }
-        chain.push(found);
+        chain.push(link);
         next = bags
             .iter()
-            .find(|one| one.cert.subject() == bag.cert.issuer());
+            .find(|issuer| issuer.cert.subject() == bag.cert.issuer());
     }
     chain
 }
@@ -174,17 +195,28 @@ fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<
 /// An EC key in the form SEC1, with the public key of its certificate: Java leaves the public key
 /// out, and ring needs it. `None` for other keys.
 fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    const BIT_STRING: u8 = 0x03;
+    const OCTET_STRING: u8 = 0x04;
+    const SEQUENCE: u8 = 0x30;
+    const PUBLIC_KEY_FIELD: u8 = 0xa1;
+    const VERSION_1: &[u8] = &[2, 1, 1];
+
     let (_, outer) = parse_der(pkcs8).ok()?;
     let (_, inner) = parse_der(outer.as_sequence().ok()?.get(2)?.as_slice().ok()?).ok()?;
     let BerObjectContent::OctetString(private) = inner.as_sequence().ok()?.get(1)?.content else {
         return None;
     };
+
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let public: &[u8] = &parsed.public_key().subject_public_key.data;
-    let private = Zeroizing::new(element(0x04, &[private])?);
-    let public = element(0x03, &[&[0], public])?;
-    let public = element(0xa1, &[public.as_slice()])?;
-    element(0x30, &[&[2, 1, 1], private.as_slice(), public.as_slice()])
+
+    let private = Zeroizing::new(element(OCTET_STRING, &[private])?);
+    let public = element(BIT_STRING, &[&[0], public])?;
+    let public = element(PUBLIC_KEY_FIELD, &[public.as_slice()])?;
+    element(
+        SEQUENCE,
+        &[VERSION_1, private.as_slice(), public.as_slice()],
+    )
 }
 
 /// An element of DER with at most 255 bytes of content.
@@ -203,7 +235,7 @@ fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
 pub(super) fn has_one_jks_key(bytes: &[u8], password: &str) -> bool {
     bytes.starts_with(jks::MAGIC)
         && open_jks(bytes, Some(password))
-            .is_ok_and(|store| store.entries.iter().flat_map(|one| one.key).count() == 1)
+            .is_ok_and(|store| store.entries.iter().flat_map(|entry| entry.key).count() == 1)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
         let attributes: Option<Vec<String>> = name.iter().map(attribute).collect();
         names.push(attributes?.join("+"));
     }
+
     names.reverse();
     (!names.is_empty()).then(|| names.join(","))
 }
@@ -34,6 +35,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     if let Some((_, keyword)) = KEYWORDS.iter().find(|(known, _)| *known == oid) {
         return Some(format!("{keyword}={}", escaped(attribute.as_str().ok()?)));
     }
+
     // Other values are DER in hexadecimal digits. A length below 128 takes one byte.
     let value = attribute.attr_value();
     let length = u8::try_from(value.data.len()).ok().filter(|n| *n < 128)?;
@@ -48,6 +50,7 @@ fn escaped(value: &str) -> String {
         .len()
         .saturating_sub(value.trim_start_matches(' ').len());
     let inner = start..value.trim_end_matches(' ').len();
+
     let mut text = String::new();
     for (at, c) in value.char_indices() {
         if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) {

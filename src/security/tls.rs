@@ -2,16 +2,14 @@
 //! files change. Must not open connections or authorize users.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{
-    AlertDescription, CertificateError as Verdict, ClientConfig, RootCertStore, ServerConfig,
-};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
@@ -19,147 +17,13 @@ use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 use super::certificate::{CertificateFacts, has_locked_key, read_certificates, read_chain};
 use super::store::Chain;
 use super::subject::subject;
-use super::trusted::{SelfSigned, Trusted};
+use super::tls_error::TlsError;
+use super::trusted::{Outdated, Trusted, is_version_1};
 use super::watched::{FileError, Watched};
-use crate::trusted::{Outdated, is_version_1};
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is
 /// read.
 pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
-
-/// Why there is no TLS connection.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TlsError {
-    /// Our certificate or key files cannot be used.
-    #[error("the files for TLS cannot be used: {0}")]
-    Files(FileError),
-    /// The host is neither a name nor an address, so no certificate can match it.
-    #[error("{host:?} is neither a host name nor an address, so that no certificate can be for it")]
-    Host {
-        /// The host as it was given.
-        host: String,
-    },
-    /// The other side does not answer in TLS.
-    #[error("the other side does not speak TLS there")]
-    NotTls,
-    /// The other side closes the connection during the handshake.
-    #[error(
-        "the other side closed the connection during the TLS handshake: it does not speak TLS \
-         there, or it refuses the connection"
-    )]
-    Closed,
-    /// The certificate of the other side is not valid.
-    #[error("its certificate {why}")]
-    Certificate {
-        /// The reason why the certificate is invalid.
-        why: String,
-    },
-    /// The other side refuses the handshake with a TLS alert.
-    #[error("the other side refused the TLS handshake ({alert}): {why}")]
-    Refused {
-        /// The name of the alert.
-        alert: String,
-        /// The usual cause of this alert.
-        why: &'static str,
-    },
-    /// The handshake fails for another reason.
-    #[error("the TLS handshake failed: {0}")]
-    Handshake(String),
-    /// The network fails during the handshake.
-    #[error("network error in the TLS handshake: {0}")]
-    Io(Arc<io::Error>),
-}
-
-impl TlsError {
-    /// `shown` is true if we have a certificate to show. Without one, a refusal may mean that the
-    /// server requires it.
-    fn of(error: io::Error, shown: bool) -> Self {
-        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(found) => Self::of_rustls(found, shown),
-            None => match error.kind() {
-                io::ErrorKind::UnexpectedEof
-                | io::ErrorKind::ConnectionReset
-                | io::ErrorKind::BrokenPipe => Self::Closed,
-                _ => Self::Io(Arc::new(error)),
-            },
-        }
-    }
-
-    fn of_rustls(error: &rustls::Error, shown: bool) -> Self {
-        match error {
-            rustls::Error::InvalidMessage(_) => Self::NotTls,
-            rustls::Error::InvalidCertificate(verdict) => Self::Certificate {
-                why: certificate_message(verdict),
-            },
-            rustls::Error::AlertReceived(alert) => Self::Refused {
-                alert: format!("{alert:?}"),
-                why: alert_message(*alert, shown),
-            },
-            other => Self::Handshake(other.to_string()),
-        }
-    }
-}
-
-fn certificate_message(verdict: &Verdict) -> String {
-    match verdict {
-        Verdict::Expired | Verdict::ExpiredContext { .. } => {
-            "has expired: renew it there, or look at this machine's clock".to_owned()
-        }
-        Verdict::NotValidYet | Verdict::NotValidYetContext { .. } => {
-            "is not valid yet: look at the clocks of both machines".to_owned()
-        }
-        Verdict::UnknownIssuer => "is from an authority that is not trusted here: ca_file or the \
-                                   trust store must hold the certificate of the authority that \
-                                   issued it"
-            .to_owned(),
-        Verdict::NotValidForName => "is for another host".to_owned(),
-        Verdict::NotValidForNameContext {
-            expected,
-            presented,
-        } => format!(
-            "is for another host: {} was asked for, it is for {}; correct the address (brokers \
-             name theirs in advertised.listeners) or the certificate's names",
-            expected.to_str(),
-            if presented.is_empty() {
-                "none".to_owned()
-            } else {
-                presented.join(", ")
-            }
-        ),
-        Verdict::Revoked => "has been revoked".to_owned(),
-        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => {
-            other.to_string()
-        }
-        other => format!("is not valid: {other}"),
-    }
-}
-
-fn alert_message(alert: AlertDescription, shown: bool) -> &'static str {
-    match alert {
-        // Java sends `BadCertificate` where other servers send `CertificateRequired`.
-        AlertDescription::CertificateRequired | AlertDescription::BadCertificate if !shown => {
-            "it requires a client certificate: set cert_file and key_file, or keystore_file (in a \
-             properties file: ssl.keystore.location)"
-        }
-        AlertDescription::CertificateExpired => "our certificate has expired",
-        AlertDescription::UnknownCA => {
-            "it does not trust the authority that issued our certificate"
-        }
-        AlertDescription::BadCertificate
-        | AlertDescription::CertificateUnknown
-        | AlertDescription::UnsupportedCertificate
-        | AlertDescription::CertificateRequired
-        | AlertDescription::AccessDenied => "it does not take our certificate",
-        AlertDescription::ProtocolVersion => {
-            "it has no version of TLS in common with us (1.2, 1.3)"
-        }
-        AlertDescription::HandshakeFailure => {
-            "it has no cipher in common with us, or requires a client certificate"
-        }
-        _ => "its log says why",
-    }
-}
 
 /// Makes TLS connections to servers.
 #[derive(Clone, Debug)]
@@ -171,9 +35,9 @@ pub struct TlsClient {
 impl TlsClient {
     /// `whose` names the connections in the log. Reads no file before the first connection.
     pub fn new(whose: &str, tls: &ClientTls, on_read: CertificateCallback) -> Self {
-        let trusted = tls.ca_file.as_deref().map(Location::of);
-        let mut files: Vec<PathBuf> = trusted.iter().flat_map(Location::files).collect();
+        let mut files: Vec<PathBuf> = tls.ca_file.iter().flat_map(Location::files).collect();
         files.extend(tls.identity.iter().flat_map(identity_files));
+
         let shows_certificate = tls.identity.is_some();
         let tls = tls.clone();
         let what = format!("certificates for connections to {whose}");
@@ -198,6 +62,7 @@ impl TlsClient {
         let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Host {
             host: host.to_owned(),
         })?;
+
         TlsConnector::from(config)
             .connect(name, stream)
             .await
@@ -238,7 +103,8 @@ impl TlsServer {
         on_read: CertificateCallback,
     ) -> Result<Self, FileError> {
         let mut files = identity_files(&tls.identity);
-        files.extend(tls.client_ca_file.iter().cloned());
+        files.extend(tls.client_ca_file.iter().flat_map(Location::files));
+
         let tls = tls.clone();
         let what = format!("certificates of the {whose}");
         let config = Watched::open(&what, files, move || server_config(&tls, &on_read))?;
@@ -283,25 +149,23 @@ impl UnusablePart {
     /// Reads the files again, after a [`TlsError::Files`].
     pub fn of(tls: &ClientTls) -> Self {
         let has_roots = match &tls.ca_file {
-            Some(path) => roots_of(path).is_ok(),
+            Some(location) => roots_of(location).is_ok(),
             None => system_roots().is_ok(),
         };
-        match tls.identity.as_ref().filter(|_| has_roots) {
-            None => Self::Authorities,
-            Some(identity) if has_locked_key(identity) => Self::KeyPassword,
-            Some(_) => Self::Identity,
+
+        match &tls.identity {
+            Some(identity) if has_roots && has_locked_key(identity) => Self::KeyPassword,
+            Some(_) if has_roots => Self::Identity,
+            _ => Self::Authorities,
         }
     }
 }
 
 fn identity_files(identity: &Identity) -> Vec<PathBuf> {
-    let password = identity.key_password.as_ref().map(SecretSource::location);
-    [&identity.cert_file, &identity.key_file]
-        .into_iter()
-        .map(|path| Location::of(path))
-        .chain(password)
-        .flat_map(|location| location.files())
-        .collect()
+    let mut files = identity.cert_file.files();
+    files.extend(identity.key_file.files());
+    files.extend(identity.key_password.iter().flat_map(SecretSource::files));
+    files
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -313,12 +177,13 @@ fn client_config(
     on_read: &CertificateCallback,
 ) -> Result<ClientConfig, FileError> {
     let (roots, listed) = match &tls.ca_file {
-        Some(path) => roots_of(path)?,
+        Some(location) => roots_of(location)?,
         None => (system_roots()?, Vec::new()),
     };
     let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
         .build()
         .map_err(|error| FileError::new(&error))?;
+
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| FileError::new(&error))?
@@ -328,6 +193,7 @@ fn client_config(
             listed,
             any_host: !tls.verify_hostname,
         }));
+
     let Some(identity) = &tls.identity else {
         return Ok(builder.with_no_client_auth());
     };
@@ -344,10 +210,11 @@ fn server_config(
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| FileError::new(&error))?;
+
     let builder = match &tls.client_ca_file {
         None => builder.with_no_client_auth(),
-        Some(path) => {
-            let (roots, _) = roots_of(path)?;
+        Some(location) => {
+            let (roots, _) = roots_of(location)?;
             let roots = Arc::new(roots);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
                 .build()
@@ -355,6 +222,7 @@ fn server_config(
             builder.with_client_cert_verifier(verifier)
         }
     };
+
     let (chain, key) = read_identity(&tls.identity, on_read)?;
     builder
         .with_single_cert(chain, key)
@@ -366,10 +234,11 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
     if chain.first().is_some_and(is_version_1) {
         return Err(FileError::of(format!(
             "the certificate in {} {}",
-            Location::of(&identity.cert_file),
+            identity.cert_file,
             Outdated::Version1
         )));
     }
+
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
         on_read(&facts);
     }
@@ -379,31 +248,33 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
 fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
     FileError::of(format!(
         "the certificate in {} and the key in {} do not belong together: {error}",
-        Location::of(&identity.cert_file),
-        Location::of(&identity.key_file)
+        identity.cert_file, identity.key_file
     ))
 }
 
 /// Reads the certificates of a file, once as trusted authorities and once as they are in the file.
-fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileError> {
+fn roots_of(
+    location: &Location,
+) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileError> {
+    let listed = read_certificates(location)?;
+
     let mut roots = RootCertStore::empty();
-    let listed = read_certificates(path)?;
     for certificate in &listed {
         roots.add(certificate.clone()).map_err(|error| {
             FileError::of(format!(
-                "{} has a certificate that cannot be an authority's: {error}",
-                Location::of(path)
+                "{location} has a certificate that cannot be an authority's: {error}"
             ))
         })?;
     }
+
     Ok((roots, listed))
 }
 
 fn system_roots() -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
-    let found = rustls_native_certs::load_native_certs();
-    let (good, _) = roots.add_parsable_certificates(found.certs);
-    if good == 0 {
+    let system = rustls_native_certs::load_native_certs();
+    let (usable, _) = roots.add_parsable_certificates(system.certs);
+    if usable == 0 {
         return Err(FileError::of(
             "this system has no certificates of authorities: set ca_file",
         ));
@@ -413,6 +284,7 @@ fn system_roots() -> Result<RootCertStore, FileError> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::sync::Mutex;
 
     use truemirror_config::Security;
@@ -436,7 +308,7 @@ mod tests {
             std::fs::write(&file, text).unwrap();
         };
         install("key.jks", "hunter2");
-        let tls = Security::load(&file).unwrap().tls.unwrap();
+        let tls = Security::load(&file, None).unwrap().tls.unwrap();
         let names: Arc<Mutex<Vec<String>>> = Arc::default();
         let read = Arc::clone(&names);
         let on_read: CertificateCallback =

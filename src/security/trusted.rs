@@ -120,6 +120,7 @@ impl ServerCertVerifier for Trusted {
         if is_version_1(end_entity) {
             return Err(Outdated::Version1.into());
         }
+
         let verdict = if self.listed.contains(end_entity) {
             check_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
         } else {
@@ -135,10 +136,12 @@ impl ServerCertVerifier for Trusted {
         match verdict {
             // A certificate that is marked as an authority's is refused with `Other`.
             Err(Error::InvalidCertificate(why @ (Verdict::UnknownIssuer | Verdict::Other(_)))) => {
-                let own = SelfSigned::of(end_entity).filter(|_| !self.listed.contains(end_entity));
-                Err(own
-                    .map_or(why, |own| Verdict::Other(OtherError(Arc::new(own))))
-                    .into())
+                match SelfSigned::of(end_entity) {
+                    Some(self_signed) if !self.listed.contains(end_entity) => {
+                        Err(Verdict::Other(OtherError(Arc::new(self_signed))).into())
+                    }
+                    _ => Err(why.into()),
+                }
             }
             // The host name is checked last, so everything else about the certificate is valid
             // here.

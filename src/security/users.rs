@@ -74,15 +74,15 @@ impl Roles {
 
 impl FromIterator<Role> for Roles {
     fn from_iter<I: IntoIterator<Item = Role>>(roles: I) -> Self {
-        let mut found = Self::default();
+        let mut granted = Self::default();
         for role in roles {
             match role {
-                Role::Peer => found.peer = true,
-                Role::Operator => found.operator = true,
-                Role::Observer => found.observer = true,
+                Role::Peer => granted.peer = true,
+                Role::Operator => granted.operator = true,
+                Role::Observer => granted.observer = true,
             }
         }
-        found
+        granted
     }
 }
 
@@ -190,6 +190,7 @@ impl Users {
             Ok(bytes) => bytes,
             Err(source) => return Err(UsersError::File { path: name, source }),
         };
+
         match decode(&bytes) {
             Ok(text) if bytes.len() <= 64 * 1024 => Self::parse(&name, &text),
             Ok(_) => Err(UsersError::NotUsers {
@@ -207,6 +208,7 @@ impl Users {
                 line: line_of(text, error.span().map_or(0, |span| span.start)),
                 what: error.message().trim().replace('\n', "; "),
             })?;
+
         let mut users = BTreeMap::new();
         for (user, entry) in entries {
             if entry.roles.is_empty() {

@@ -43,26 +43,32 @@ struct Stamp {
 
 fn stamp(path: &PathBuf) -> Result<Stamp, io::ErrorKind> {
     use std::os::unix::fs::MetadataExt as _;
-    let found = std::fs::metadata(path).map_err(|error| error.kind())?;
+    let metadata = std::fs::metadata(path).map_err(|error| error.kind())?;
     Ok(Stamp {
-        modified: found.modified().ok(),
-        changed: (found.ctime(), found.ctime_nsec()),
-        length: found.len(),
-        inode: found.ino(),
+        modified: metadata.modified().ok(),
+        changed: (metadata.ctime(), metadata.ctime_nsec()),
+        length: metadata.len(),
+        inode: metadata.ino(),
     })
 }
 
 type Stamps = Vec<Result<Stamp, io::ErrorKind>>;
 type Build<T> = Box<dyn Fn() -> Result<T, FileError> + Send + Sync>;
 
+#[derive(Default)]
+struct LastBuild {
+    /// The stamps of the files at that time; `None` before the first build.
+    stamps: Option<Stamps>,
+    fault: Option<FileError>,
+}
+
 /// A value that is built again when its files change.
 pub struct Watched<T> {
     what: Arc<str>,
     files: Vec<PathBuf>,
     build: Build<T>,
-    /// The stamps of the files at the last build, and the fault of that build. A caller keeps it
-    /// locked while it reads the files.
-    read: Mutex<(Option<Stamps>, Option<FileError>)>,
+    /// A caller keeps this locked while it reads the files.
+    last_build: Mutex<LastBuild>,
     built: RwLock<Option<Arc<T>>>,
 }
 
@@ -86,7 +92,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
             what: what.into(),
             files,
             build: Box::new(build),
-            read: Mutex::default(),
+            last_build: Mutex::default(),
             built: RwLock::new(None),
         }
     }
@@ -111,39 +117,49 @@ impl<T: Send + Sync + 'static> Watched<T> {
     /// # Errors
     /// The fault of the files, if there is no good value yet.
     pub fn read(&self) -> Result<Arc<T>, FileError> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let (known, fault) = &mut *read;
+        let mut last_build = self
+            .last_build
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let stamps: Stamps = self.files.iter().map(stamp).collect();
+
         // After a fault, build again even if the files are the same. The cause may be elsewhere,
         // for example too many open files.
-        if known.as_ref() != Some(&stamps) || fault.is_some() {
-            let again = known.is_some();
-            match (self.build)() {
-                Ok(built) => {
-                    if again {
-                        info!(what = %self.what, "files have changed: truemirror uses the new content");
-                    }
-                    let mut place = self.built.write().unwrap_or_else(PoisonError::into_inner);
-                    *place = Some(Arc::new(built));
-                    *fault = None;
-                }
-                Err(found) => {
-                    let is_new = fault
-                        .as_ref()
-                        .is_none_or(|known| known.message != found.message);
-                    if is_new && self.last().is_some() {
-                        warn!(
-                            what = %self.what, fault = %found,
-                            "files have changed, but truemirror cannot use them: the old content stays in use"
-                        );
-                    }
-                    *fault = Some(found);
-                }
-            }
-            *known = Some(stamps);
+        if last_build.stamps.as_ref() != Some(&stamps) || last_build.fault.is_some() {
+            let fault = self.build_again(&last_build).err();
+            *last_build = LastBuild {
+                stamps: Some(stamps),
+                fault,
+            };
         }
-        let fault = || fault.clone().unwrap_or_else(|| FileError::of("never read"));
+
+        let fault = || {
+            last_build
+                .fault
+                .clone()
+                .unwrap_or_else(|| FileError::of("never read"))
+        };
         self.last().ok_or_else(fault)
+    }
+
+    /// Replaces the value if the files can be used. Logs what differs from `last_build`.
+    fn build_again(&self, last_build: &LastBuild) -> Result<(), FileError> {
+        let value = (self.build)().inspect_err(|fault| {
+            let last_message = last_build.fault.as_ref().map(|last| &last.message);
+            if last_message != Some(&fault.message) && self.last().is_some() {
+                warn!(
+                    what = %self.what, %fault,
+                    "files have changed, but truemirror cannot use them: the old content stays in \
+                     use"
+                );
+            }
+        })?;
+
+        if last_build.stamps.is_some() {
+            info!(what = %self.what, "files have changed: truemirror uses the new content");
+        }
+        *self.built.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(value));
+        Ok(())
     }
 
     /// The last good value, without a look at the files; `None` if there is none yet.

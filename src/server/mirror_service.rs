@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use truemirror_config::NameFilter;
+use truemirror_config::TopicFilter;
 use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
@@ -70,7 +70,7 @@ pub struct ConfiguredMirror {
     /// Its name.
     pub name: Arc<str>,
     /// Which topics it mirrors.
-    pub filter: NameFilter,
+    pub filter: TopicFilter,
     /// Its source, as configured.
     pub source_bootstrap: Arc<str>,
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use toml::{Table, Value};
 use truemirror_config::{
-    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, tables_of, way_back,
+    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, tables_of_way_back, way_back,
 };
 use truemirror_preflight::mirrors::{NotOneMirror, only};
 use truemirror_terminal::arguments::ConfigArgs;
@@ -86,10 +86,10 @@ const NOTES: [(&str, &str); 4] = [
 ///
 /// # Errors
 /// See [`ReverseError`].
-pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
-    let (config, tables) = Config::load_tables(&args.config.config)?;
+pub fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<String, ReverseError> {
+    let (config, tables) = Config::load_tables(&args.config.config, site)?;
     let mirror = only(&config, args.mirror.as_deref())?;
-    if !mirror.topics.filter.prefix().is_empty() {
+    if !mirror.topics.filter.prefix.is_empty() {
         let message = "a mirror with a prefix has no way back, because its copies have other \
                        names than their originals"
             .to_owned();
@@ -104,17 +104,17 @@ pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
         }
         .into());
     }
-    Ok(reversed(&tables, &mirror.name)?)
+    Ok(reversed(&tables, &mirror.name, site)?)
 }
 
-fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
+fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, ConfigErrors> {
     let mut forth = mirror_table(tables, name);
     let named = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
     let back = named.clone().unwrap_or_else(|| way_back(name));
     let can_truncate = tables
         .get("destination")
         .is_some_and(|table| table.get("takeover").is_some());
-    let mut tables = tables_of(name, &written(tables, &forth, &Marks::default()), true)?;
+    let mut tables = tables_of_way_back(name, &written(tables, &forth, &Marks::default()), site)?;
     let mut mirror = mirror_table(&tables, &back);
     if forth
         .get("topics")
@@ -267,8 +267,9 @@ method = "takeover"
     #[test]
     fn the_clusters_are_swapped_and_the_result_loads() {
         let there: Table = toml::from_str(FORTH).unwrap();
-        let text = reversed(&there, "eu-to-us").unwrap();
-        let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+        let text = reversed(&there, "eu-to-us", None).unwrap();
+        let config =
+            Config::parse("back", &text, None).unwrap_or_else(|error| panic!("{error}\n{text}"));
         let servers = |all: &[truemirror_domain::address::Address]| {
             all.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
@@ -320,8 +321,8 @@ method = "takeover"
 
         // Twice is the same cluster again.
         let again: Table = toml::from_str(&text).unwrap();
-        let again = reversed(&again, "us-to-eu").unwrap();
-        let again = Config::parse("forth", &again).unwrap();
+        let again = reversed(&again, "us-to-eu", None).unwrap();
+        let again = Config::parse("forth", &again, None).unwrap();
         assert_eq!(again.mirrors[0].name, "eu-to-us");
         assert_eq!(servers(&again.destination.bootstrap_servers).len(), 2);
     }

@@ -272,7 +272,7 @@ mod tests {
                     [\"d:1\"]\n[destination.takeover]\ncontrollers = [\"c:1\"]\nbroker_id = \
                     9\nbind = \"127.0.0.1:9\"\n[[mirror]]\nname = \"m\"\nsource.bootstrap_servers \
                     = [\"s:1\"]\ntopics.include = [\"t\"]\n";
-        let config = config::Config::parse("test.toml", text).unwrap();
+        let config = config::Config::parse("test.toml", text, None).unwrap();
         let table = config.destination.takeover.unwrap();
         for (has_tls, mechanism, remedy) in [
             (true, None, "[destination.takeover.tls]"),

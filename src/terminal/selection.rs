@@ -13,7 +13,9 @@ pub fn topic_list(text: &str) -> Result<String, String> {
             return Err("an empty name".to_owned());
         }
         if !is_name(part) {
-            NamePatterns::default().push(part)?;
+            NamePatterns::default()
+                .push(part)
+                .map_err(|error| error.to_string())?;
         }
     }
     Ok(text.to_owned())

@@ -16,9 +16,10 @@ use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
-use truemirror_config::{Config, ConfigErrors};
+use truemirror_config::{Config, ConfigErrors, NamePatterns};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::drill::canary_topic;
@@ -89,18 +90,20 @@ const LOAD: Duration = Duration::from_secs(3);
 /// See [`DrillError`]. A failed step is part of the report.
 pub async fn drill<R>(
     args: &DrillArgs,
+    site: Option<&str>,
     wall_clock_ms: fn() -> i64,
     run: impl FnOnce(Config, PathBuf) -> R,
 ) -> Result<DrillReport, DrillError>
 where
     R: Future<Output = Result<(), String>>,
 {
-    let (config, tables) = Config::load_tables(&args.config.config)?;
+    let (config, tables) = Config::load_tables(&args.config.config, site)?;
     let mirror = only(&config, args.mirror.as_deref())?;
     let name = canary_topic(&mirror.name);
     let (listener, _reservation) = reserve_port()?;
     let own = configured(&tables, &mirror.name, &name, &listener);
-    let own = Config::parse("the configuration of the drill", &own)?;
+    let mut own = Config::parse("the configuration of the drill", &own, site)?;
+    reset_keys_of_real_topics(&mut own);
     let cluster = |endpoint: Endpoint<'_>| {
         let cluster = Cluster::new(endpoint.options());
         cluster.map_err(|error| DrillError::Address(chain(&error).to_string()))
@@ -406,6 +409,21 @@ fn change(parent: &mut Table, table: &str, pairs: &[(&str, Value)]) {
     }
 }
 
+/// The canary is copied from its first record, and belongs to no pair.
+fn reset_keys_of_real_topics(config: &mut Config) {
+    config.destination.name = None;
+    config.other_site = None;
+    config.first_active = None;
+
+    for mirror in &mut config.mirrors {
+        mirror.source.name = None;
+        mirror.topics.start = Start::Earliest;
+        mirror.topics.join_exclude = NamePatterns::default();
+        mirror.acls.ignore_principals = NamePatterns::default();
+        mirror.policy.fence_standby = false;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -457,7 +475,7 @@ mod tests {
         let name = canary_topic("eu-to-us");
         let text = configured(&tables, "eu-to-us", &name, &"127.0.0.1:7".parse().unwrap());
         let config =
-            Config::parse("drill", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+            Config::parse("drill", &text, None).unwrap_or_else(|error| panic!("{error}\n{text}"));
         assert_eq!(config.destination.broker_id, None);
         assert_eq!(config.listener.bind.to_string(), "127.0.0.1:7");
         assert_eq!(
@@ -477,7 +495,7 @@ mod tests {
         );
         assert_eq!(mirror.read_only, ReadOnlyPolicy::Acl);
         assert_eq!(mirror.topics.replication_factor, 2);
-        assert!(mirror.acls.is_empty());
+        assert!(mirror.acls.filter.is_empty());
         assert!(mirror.topics.filter.matches(&name) && !mirror.topics.filter.matches("orders"));
         assert!(mirror.groups.filter.matches(&name) && !mirror.groups.filter.matches("billing"));
     }

@@ -13,6 +13,7 @@ use tracing_subscriber::registry::LookupSpan;
 #[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
     ("truemirror_failover", "truemirror::sync"),
+    ("truemirror_http::endpoint", "truemirror::http"),
     ("truemirror_kafka::cluster::contact", "truemirror::kafka::contact"),
     ("truemirror_kafka::membership", "truemirror::kafka::group"),
     ("truemirror_kafka::network", "truemirror::kafka"),

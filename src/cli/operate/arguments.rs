@@ -105,7 +105,9 @@ pub struct StartArgs {
 
 /// Checks one pattern of `--exclude`.
 pub fn topic_pattern(text: &str) -> Result<String, String> {
-    NamePatterns::default().push(text)?;
+    NamePatterns::default()
+        .push(text)
+        .map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }
 

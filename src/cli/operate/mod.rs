@@ -41,7 +41,7 @@ use self::change::{Change, TopicCommand};
 use self::console::{eprint, print};
 pub use self::forecast::LimitArgs;
 use self::members::{find_mirror, gather};
-pub use self::server::{OperateError, ServerArgs};
+pub use self::server::{OperateError, ServerArgs, duration};
 use self::server::{Server, ensure_accepted};
 pub use self::stop::stop;
 pub use self::switch::switch;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
-use truemirror_config::{FullConfig, Security};
+use truemirror_config::{Config, Security};
 use truemirror_domain::address::Address;
 use truemirror_readiness::{Depth, Report};
 
@@ -20,7 +20,7 @@ pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The ways to a process.
 pub(super) struct Route {
     /// `None` if `--server` wins over the file, or if the default file cannot be loaded.
-    pub(super) config: Option<FullConfig>,
+    pub(super) config: Option<Config>,
     /// The listeners that the command line and the file name, the best first.
     pub(super) listeners: Vec<ServerArgs>,
 }
@@ -42,7 +42,7 @@ impl Route {
         }
 
         let path = &args.config;
-        let config = match FullConfig::load(path) {
+        let config = match Config::load(path, given.site()) {
             Ok(config) => config,
             Err(errors) if args.is_config_given => return Err(errors.into()),
             Err(_) => return Ok(without_file),
@@ -68,7 +68,7 @@ impl Route {
             listeners.push(ServerArgs {
                 server,
                 command_config: login_file.cloned(),
-                timeout: given.timeout,
+                ..given.clone()
             });
         }
         listeners.dedup_by(|later, earlier| {
@@ -151,7 +151,7 @@ pub(super) fn runs_mirror(report: &Report, mirror: &str) -> bool {
     verdicts.any(|verdict| verdict.is_local && verdict.mirror == mirror)
 }
 
-fn listener_address(config: &FullConfig) -> Address {
+fn listener_address(config: &Config) -> Address {
     if let Some(advertised) = &config.listener.advertised {
         return advertised.clone();
     }

@@ -40,9 +40,20 @@ pub struct ServerArgs {
     /// Time limit for an answer
     #[arg(long, value_name = "DURATION", default_value = "35s", value_parser = duration)]
     pub timeout: Duration,
+    /// The value of `--site`, which chooses the login if `command_config` is the file of a pair.
+    #[arg(from_global)]
+    pub site: Option<String>,
 }
 
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+impl ServerArgs {
+    /// An empty value counts as none.
+    pub(super) fn site(&self) -> Option<&str> {
+        self.site.as_deref().filter(|site| !site.is_empty())
+    }
+}
+
+/// Reads a duration above zero.
+pub fn duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if duration.is_zero() {
         return Err("the duration must be above zero, such as 10s".to_owned());
@@ -215,7 +226,7 @@ pub(super) struct Server {
 pub(super) fn secured(args: &ServerArgs) -> Result<Secured, OperateError> {
     let security = match &args.command_config {
         None => Security::default(),
-        Some(path) => Security::load(path)?,
+        Some(path) => Security::load(path, args.site())?,
     };
     Ok(Secured::for_command(&security, "listener", args.timeout))
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
-use truemirror_config::NameFilter;
+use truemirror_config::{NameFilter, TopicFilter};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
@@ -75,7 +75,7 @@ impl Forecaster {
     /// `mirror.fetch.max_wait`.
     pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
         let lister = Lister {
-            selector: TopicSelector::new(&context.mirror, &NameFilter::default()),
+            selector: TopicSelector::new(&context.mirror, &TopicFilter::default()),
             context,
             on_divergence: OnDivergence::Fail,
         };

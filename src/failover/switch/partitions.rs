@@ -103,7 +103,9 @@ impl Switcher {
     ) -> Result<Vec<Arc<str>>, Event> {
         let mut matcher = NamePatterns::default();
         for pattern in patterns {
-            matcher.push(pattern).map_err(Event::Obstacle)?;
+            matcher
+                .push(pattern)
+                .map_err(|error| Event::Obstacle(error.to_string()))?;
         }
 
         let is_stopped =

@@ -41,11 +41,12 @@ impl Secured {
     /// receives the facts of our own certificate. `limit` is the time limit of a request for a
     /// token. Reads no file before the first connection.
     pub fn new(
-        security: &Security,
+        security: &(impl Clone + Into<Security>),
         whose: &str,
         limit: Duration,
         on_read: CertificateCallback,
     ) -> Self {
+        let security: Security = security.clone().into();
         let tls = security.tls.as_ref();
         let sasl = security.sasl.as_ref();
         Self {
@@ -65,7 +66,11 @@ impl Secured {
 
     /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the
     /// certificate.
-    pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
+    pub fn for_command(
+        security: &(impl Clone + Into<Security>),
+        whose: &str,
+        limit: Duration,
+    ) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
 

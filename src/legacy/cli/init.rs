@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use truemirror_config::Config;
 use truemirror_domain::address::Address;
 use truemirror_domain::side::BySide;
 use truemirror_setup::init::{self as setup, InitError, Servers};
 use truemirror_terminal::arguments::ConfigArgs;
+
+use crate::legacy::config::tables::Config;
 
 /// Arguments of `init`.
 #[derive(Debug)]
@@ -130,5 +131,6 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
         copy_acls: flags.copy_acls,
         keep_prefix: flags.keep_prefix,
     };
-    setup::init(&args).await
+    let written = setup::init(&args).await?;
+    Ok(written.map(Config::from))
 }

@@ -2,6 +2,7 @@
 //! with their released signatures.
 
 pub(crate) mod command_line;
+pub(crate) mod configured;
 pub(crate) mod init;
 pub(crate) mod operate;
 pub(crate) mod preflight;

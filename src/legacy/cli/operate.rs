@@ -1,12 +1,48 @@
 //! The operator's commands with their released arguments. They call exactly the given listener
 //! about the given mirror, and search for neither.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use clap::Args;
 use truemirror_cli::operate::{
-    self, ChangeFlags, DescribeFlags, LimitArgs, OperateError, RemovalFlags, ServerArgs, StopFlags,
-    SwitchFlags, Target, TopicArgs, topic_pattern,
+    self, ChangeFlags, DescribeFlags, LimitArgs, OperateError, RemovalFlags, StopFlags,
+    SwitchFlags, Target, TopicArgs, duration, topic_pattern,
 };
+use truemirror_domain::address::Address;
 use truemirror_terminal::selection::topic_list;
+
+/// The listener to call.
+#[derive(Clone, Debug, Args)]
+pub struct ServerArgs {
+    /// Address of the listener of any truemirror process of the destination
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "TRUEMIRROR_SERVER",
+        default_value = "127.0.0.1:9494"
+    )]
+    pub server: Address,
+    /// File with TLS and login settings for the listener: Kafka's client.properties, or TOML with
+    /// the keys of [peers.security], such as protocol, ca_file, username and password_file, without
+    /// a table header
+    #[arg(long, value_name = "FILE", env = "TRUEMIRROR_COMMAND_CONFIG")]
+    pub command_config: Option<PathBuf>,
+    /// Time limit for an answer
+    #[arg(long, value_name = "DURATION", default_value = "35s", value_parser = duration)]
+    pub timeout: Duration,
+}
+
+impl ServerArgs {
+    fn plain(&self) -> operate::ServerArgs {
+        operate::ServerArgs {
+            server: self.server.clone(),
+            command_config: self.command_config.clone(),
+            timeout: self.timeout,
+            site: None,
+        }
+    }
+}
 
 /// Arguments of `list`.
 #[derive(Debug, Args)]
@@ -152,7 +188,7 @@ pub struct SwitchArgs {
 impl MirrorArgs {
     fn target(&self) -> Target {
         Target {
-            server: self.server.clone(),
+            server: self.server.plain(),
             mirror: self.mirror.clone(),
         }
     }
@@ -172,7 +208,7 @@ impl ChangeArgs {
 /// # Errors
 /// See [`OperateError`].
 pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
-    operate::list(&args.server, args.json).await
+    operate::list(&args.server.plain(), args.json).await
 }
 
 /// Prints the partitions with their held configs, with `--watch` until interrupted.
@@ -188,7 +224,7 @@ pub async fn describe(args: &DescribeArgs) -> Result<bool, OperateError> {
         json: args.json,
         verbose: true,
     };
-    operate::describe(&args.server, &flags).await
+    operate::describe(&args.server.plain(), &flags).await
 }
 
 /// `start_with` without flags.
@@ -260,7 +296,7 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
 /// See [`OperateError`].
 pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
     let target = Target {
-        server: args.server.clone(),
+        server: args.server.plain(),
         mirror: args.mirror.clone(),
     };
     let flags = SwitchFlags {

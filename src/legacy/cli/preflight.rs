@@ -1,11 +1,12 @@
 //! `check` and `plan` with their released arguments.
 
 use clap::Args;
-use truemirror_config::Config;
 use truemirror_preflight::check::{CheckReport, Findings, GrantFlags, GrantOptions, Grants, Sites};
 use truemirror_preflight::mirrors::UnknownMirror;
 use truemirror_preflight::plan::Plan;
 use truemirror_terminal::arguments::ConfigArgs;
+
+use crate::legacy::config::tables::Config;
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]
@@ -48,7 +49,8 @@ pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
 
 /// The scripts that grant all rights of the configuration.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
-    truemirror_preflight::check::grants(config, &GrantOptions::new(flags, None)).await
+    truemirror_preflight::check::grants(&config.clone().into(), &GrantOptions::new(flags, None))
+        .await
 }
 
 /// Plans the mirror of this name, or all mirrors.

@@ -161,7 +161,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         partition.destination_topic_id(),
     ];
     let model = cx.parts.states.model();
-    if cx.added.start != Start::Earliest
+    if cx.parts.config.topics.start != Start::Earliest
         && !model.has_late_start(&cx.name, &partition.name().topic, ids)
     {
         return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());

@@ -24,7 +24,7 @@ impl Harness {
     /// No test awaits anything, so the task of a takeover never runs.
     fn with_takeover() -> Self {
         let mut harness = Self::new();
-        let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}")).unwrap();
+        let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}"), None).unwrap();
         let table = &config.destination;
         let parts = &mut harness.mirror.cx.parts;
         parts.config.fill.method = Method::Takeover;

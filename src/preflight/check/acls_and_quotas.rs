@@ -44,12 +44,12 @@ pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
     let mirror = pair.mirror;
     let source = pair.source;
     let destination = pair.destination;
-    if mirror.acls.is_empty() {
+    if mirror.acls.filter.is_empty() {
         return;
     }
     let there = source.acls().await.map(|rules| {
         let rules = rules?;
-        let acl_resource = rules.iter().filter(|rule| mirror.acls.matches(rule));
+        let acl_resource = rules.iter().filter(|rule| mirror.acls.filter.matches(rule));
         let acl_resource = acl_resource.count();
         let all = rules.len();
         Some(format!(

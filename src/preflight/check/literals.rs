@@ -81,42 +81,39 @@ impl Rows<'_> {
     }
 
     fn path(&mut self, table: &str, key: &str, path: Option<&Path>) {
-        match path.map(Location::of) {
-            Some(Location::File(file)) => self.text(table, key, &file.to_string_lossy()),
+        if let Some(path) = path {
+            self.text(table, key, &path.to_string_lossy());
+        }
+    }
+
+    fn location(&mut self, table: &str, key: &str, location: Option<&Location>) {
+        match location {
+            Some(Location::File(file)) => self.path(table, key, Some(file)),
             Some(Location::Store { file, password }) => {
                 let stem = if key.ends_with("ca_file") {
                     "truststore"
                 } else {
                     "keystore"
                 };
-                self.text(table, &format!("{stem}_file"), &file.to_string_lossy());
-                self.location(table, &format!("{stem}_password"), &password);
+                self.path(table, &format!("{stem}_file"), Some(file));
+                self.secret(table, &format!("{stem}_password"), password);
             }
-            Some(Location::Env(_) | Location::Property(_) | Location::Keytab(_)) | None => {}
+            Some(Location::Property(_)) | None => {}
         }
     }
 
     fn secret(&mut self, table: &str, stem: &str, source: &SecretSource) {
-        self.location(table, stem, &source.location());
-    }
-
-    fn location(&mut self, table: &str, stem: &str, secret: &Location) {
-        match secret {
-            Location::File(file) => {
-                self.text(table, &format!("{stem}_file"), &file.to_string_lossy())
-            }
-            Location::Env(name) => self.text(table, &format!("{stem}_env"), name),
-            Location::Keytab(keytab) => {
-                self.path(table, "kerberos_keytab_file", Some(&keytab.file))
-            }
-            Location::Property(_) | Location::Store { .. } => {}
+        match source {
+            SecretSource::File(file) => self.path(table, &format!("{stem}_file"), Some(file)),
+            SecretSource::Env(name) => self.text(table, &format!("{stem}_env"), name),
+            SecretSource::Property(_) => {}
         }
     }
 
     fn identity(&mut self, table: &str, identity: &Identity) {
-        self.path(table, "cert_file", Some(&identity.cert_file));
+        self.location(table, "cert_file", Some(&identity.cert_file));
         if identity.key_file != identity.cert_file {
-            self.path(table, "key_file", Some(&identity.key_file));
+            self.location(table, "key_file", Some(&identity.key_file));
         }
         if let Some(password) = &identity.key_password {
             self.secret(table, "key_password", password);
@@ -126,13 +123,13 @@ impl Rows<'_> {
     fn server_tls(&mut self, table: &str, tls: Option<&ServerTls>) {
         if let Some(tls) = tls {
             self.identity(table, &tls.identity);
-            self.path(table, "client_ca_file", tls.client_ca_file.as_deref());
+            self.location(table, "client_ca_file", tls.client_ca_file.as_ref());
         }
     }
 
     fn security(&mut self, table: &str, security: &Security) {
         if let Some(tls) = &security.tls {
-            self.path(table, "ca_file", tls.ca_file.as_deref());
+            self.location(table, "ca_file", tls.ca_file.as_ref());
             if let Some(identity) = &tls.identity {
                 self.identity(table, identity);
             }
@@ -142,6 +139,10 @@ impl Rows<'_> {
         {
             self.text(table, "username", &login.username);
             self.secret(table, "password", &login.password);
+        }
+        if let Some(Sasl::Kerberos(login)) = sasl {
+            self.text(table, "username", &login.principal);
+            self.path(table, "kerberos_keytab_file", Some(&login.keytab.file));
         }
         let Some(Sasl::OauthBearer(oauth)) = sasl else {
             return;
@@ -153,12 +154,10 @@ impl Rows<'_> {
             self.text(table, "oauth_token_url", &client.token_url);
             self.text(table, "oauth_client_id", &client.client_id);
             self.secret(table, "oauth_client_secret", &client.client_secret);
-            self.text(
-                table,
-                "oauth_scope",
-                client.scope.as_deref().unwrap_or_default(),
-            );
-            self.path(table, "oauth_ca_file", client.ca_file.as_deref());
+            // One row covers the scope and the audience.
+            let requested: String = client.fields().map(|(_, value)| value).collect();
+            self.text(table, "oauth_scope", &requested);
+            self.location(table, "oauth_ca_file", client.ca_file.as_ref());
         }
         if let TokenOrigin::File(path) = &oauth.token {
             self.path(table, "oauth_token_file", Some(path));
@@ -229,7 +228,7 @@ topics.include = ["orders,payments", "x{1,3}"]
 groups.include = "a,b"
 "#;
         let mut report = CheckReport::default();
-        check(&Config::parse("f", text).unwrap(), &mut report);
+        check(&Config::parse("f", text, None).unwrap(), &mut report);
         let rows = report.rows.iter();
         let rows: Vec<_> = rows.map(|row| (&*row.found, &*row.what_to_do)).collect();
         let wanted = [

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use truemirror_config::{Config, ConfigErrors, FullConfig, Mirror};
+use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
 use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
@@ -43,12 +43,12 @@ use super::survey::{self, Connected, Pair};
 
 /// The configuration of this site, and with the file of a pair that of the other site.
 pub struct Sites {
-    pub own: FullConfig,
-    pub other: Option<FullConfig>,
+    pub own: Config,
+    pub other: Option<Config>,
 }
 
 impl Sites {
-    pub fn load(own: FullConfig, path: &Path) -> Result<Self, ConfigErrors> {
+    pub fn load(own: Config, path: &Path) -> Result<Self, ConfigErrors> {
         Ok(Self {
             other: own.load_other_site(path).transpose()?,
             own,
@@ -103,7 +103,7 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
 /// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site
 /// itself reaches its controllers.
 async fn check_clusters<'c>(
-    config: &'c FullConfig,
+    config: &'c Config,
     is_own: bool,
     all: &mut CheckReport,
 ) -> Vec<(Endpoint<'c>, Connected)> {
@@ -143,17 +143,13 @@ async fn check_clusters<'c>(
     report.rows.extend(rows.into_values().flatten());
     memory::check(config, &partitions, &mut report);
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
-    if let Some([_, Some(name)]) = config
-        .mirrors
-        .first()
-        .map(|mirror| config.added_keys(&mirror.name).names)
-    {
+    if let Some(name) = &config.destination.name {
         for row in report
             .rows
             .iter_mut()
             .filter(|row| row.side == "destination")
         {
-            row.side.clone_from(&name);
+            row.side.clone_from(name);
         }
     }
     all.rows.append(&mut report.rows);
@@ -170,7 +166,7 @@ struct CheckedMirror {
 /// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier
 /// mirrors that would begin with them.
 async fn check_mirror(
-    config: &FullConfig,
+    config: &Config,
     mirror: &Mirror,
     there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
@@ -198,12 +194,7 @@ async fn check_mirror(
             upstream: &upstream,
         };
         selector = pair.selector();
-        Box::pin(late_start::check(
-            &pair,
-            config.added_keys(&mirror.name).start,
-            report,
-        ))
-        .await;
+        Box::pin(late_start::check(&pair, mirror.topics.start, report)).await;
         let pairing = Box::pin(survey::topics::pairing(&pair)).await.map(Arc::new);
         let planned = plan_topics(&pair, pairing.as_deref(), taken).await;
         topics::check(&pair, &planned, report).await;

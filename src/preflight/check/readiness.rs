@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use truemirror_config::FullConfig;
+use truemirror_config::Config;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
@@ -19,7 +19,7 @@ use crate::survey::Pair;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(
-    config: &FullConfig,
+    config: &Config,
     pair: &Pair<'_>,
     pairing: Option<Arc<Pairing>>,
     report: &mut CheckReport,

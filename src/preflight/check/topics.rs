@@ -153,7 +153,7 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             .filter(|_| mirror.pair.is_some() && pair.states.mirrors().is_empty()),
     );
     let used: BTreeSet<&str> = names
-        .flat_map(|name| filter.include.matching(name))
+        .flat_map(|name| filter.matching_includes(name))
         .collect();
     for text in filter.include.texts() {
         if !used.contains(text) {
@@ -177,9 +177,10 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             pattern_remedy(tools, text),
         );
     }
-    let in_ring = source.topics.keys().filter(|name| {
-        filter.closes_ring(name) && filter.include.matches(name) && !filter.exclude.matches(name)
-    });
+    let in_ring = source
+        .topics
+        .keys()
+        .filter(|name| filter.closes_ring(name) && filter.patterns_select(name));
     for name in in_ring {
         let found = format!(
             "{} is not copied, because its name looks like that of a copy in a ring",

@@ -12,7 +12,7 @@ const WHAT: &str = "acl";
 /// One row for each ACL to create or remove.
 pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
     // Without a filter `run` also leaves the ACLs alone that it copied before.
-    if pair.mirror.acls.is_empty() {
+    if pair.mirror.acls.filter.is_empty() {
         return Vec::new();
     }
     let owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
@@ -25,7 +25,7 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
                 .map(|there| there.acls_from(&pair.destination.cluster))
                 .unwrap_or_default();
             let is_meant =
-                |rule: &AclRule| pair.mirror.acls.matches(rule) && !returning.contains(rule);
+                |rule: &AclRule| pair.mirror.acls.filter.matches(rule) && !returning.contains(rule);
             let mut changes = match pairing.and_then(Pairing::acls) {
                 Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
                 None => AclChanges::between(&source, &destination, &owned, is_meant),

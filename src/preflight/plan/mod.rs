@@ -18,7 +18,7 @@ mod users;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_config::FullConfig;
+use truemirror_config::Config;
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
@@ -44,7 +44,7 @@ impl Pair<'_> {
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
 #[boxed]
-pub async fn plan(config: &FullConfig, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
+pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));

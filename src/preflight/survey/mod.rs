@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use truemirror_config::{FullConfig, Mirror};
+use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
@@ -190,7 +190,7 @@ impl Connected {
 
 /// Both clusters of a mirror.
 pub struct Pair<'p> {
-    pub config: &'p FullConfig,
+    pub config: &'p Config,
     pub mirror: &'p Mirror,
     pub source: &'p Connected,
     pub destination: &'p Connected,

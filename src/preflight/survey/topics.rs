@@ -129,7 +129,7 @@ pub(crate) async fn plan_topics(
         .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
     let other_prefix = pair.states.other_prefix(
         &pair.mirror.name.as_str().into(),
-        pair.mirror.topics.filter.prefix(),
+        &pair.mirror.topics.filter.prefix,
         &pair.source.metadata,
     );
     let source = source.into_iter().map(|(name, configs)| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use truemirror_config::{FullConfig, Mirror};
+use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Pairing, ReadModel, Upstream};
 use truemirror_domain::reasons::Code;
 use truemirror_host::boxed;
@@ -18,7 +18,7 @@ use crate::mirrors::Endpoint;
 /// The verdicts on all mirrors of a file. A cluster that takes longer than `patience` counts as
 /// silent.
 #[boxed]
-pub async fn of_file(config: &FullConfig, depth: Depth, patience: Duration) -> Vec<Verdict> {
+pub async fn of_file(config: &Config, depth: Depth, patience: Duration) -> Vec<Verdict> {
     let each = config
         .mirrors
         .iter()
@@ -32,7 +32,7 @@ pub async fn of_file(config: &FullConfig, depth: Depth, patience: Duration) -> V
 }
 
 async fn of_mirror(
-    config: &FullConfig,
+    config: &Config,
     mirror: &Mirror,
     depth: Depth,
     patience: Duration,
@@ -57,7 +57,7 @@ async fn of_mirror(
     };
     let (there, here) = tokio::join!(
         async {
-            (mirror.pair.is_some() || !mirror.topics.filter.prefix().is_empty()).then_some(())?;
+            (mirror.pair.is_some() || !mirror.topics.filter.prefix.is_empty()).then_some(())?;
             read(&source).await
         },
         read(&destination)

@@ -31,7 +31,7 @@ pub(super) async fn report(
     let selected: Vec<&str> = copies.iter().map(|name| &**name).collect();
     let is_dropped = |name: &&str| {
         draft.settings.copied_today.matches(name)
-            && !copies.contains(&mirror.topics.filter.prefix().copy(name))
+            && !copies.contains(&mirror.topics.filter.prefix.copy(name))
     };
     let dropped: Vec<_> = draft
         .source
@@ -68,11 +68,7 @@ pub(super) async fn report(
             "  comparing {topics} with the source, for at most {} s\n",
             LIMIT.as_secs()
         ))?;
-        let planned = timeout(
-            LIMIT,
-            plan(&config.clone().into(), Some(mirror.name.as_str())),
-        )
-        .await;
+        let planned = timeout(LIMIT, plan(config, Some(mirror.name.as_str()))).await;
         match planned {
             Ok(Ok(planned)) => lines = verdicts(&same, &planned.rows),
             Ok(Err(_)) | Err(_) => lines.push(
@@ -152,7 +148,7 @@ pub(super) fn names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
     let selector = TopicSelector::new(&mirror.name, filter);
     usual(&draft.source.metadata)
         .into_keys()
-        .map(|name| filter.prefix().copy(name))
+        .map(|name| filter.prefix.copy(name))
         .filter(|name| selector.selects_name(name))
         .collect()
 }

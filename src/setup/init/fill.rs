@@ -46,7 +46,7 @@ async fn read(config: &Config, mirror: &Mirror) -> Option<Costs> {
     };
     let upstream = state::of_source(&config.state, &source).await;
     let pair = Pair {
-        config: &config.clone().into(),
+        config,
         mirror,
         source: &source,
         destination: &destination,

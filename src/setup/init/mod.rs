@@ -154,7 +154,7 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     }
     let (destination, drafts) = Box::pin(complete(&request, args, prompt, &mut files)).await?;
     let text = configuration(&destination, &drafts);
-    let config = Config::parse(&path.display().to_string(), &text)?;
+    let config = Config::parse(&path.display().to_string(), &text, None)?;
     files.write_config(&text, exists).map_err(refused)?;
 
     let shown = path.display();

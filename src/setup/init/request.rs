@@ -83,7 +83,9 @@ fn request_of_import(
         (place, converted.properties())
     });
     let properties = match &logins {
-        Some((_, text)) => Properties::parse(text.as_bytes()).map_err(refused)?,
+        Some((_, text)) => {
+            Properties::parse(text.as_bytes()).map_err(|error| refused(error.to_string()))?
+        }
         None => Properties::read(path).map_err(|error| InitError::Import(error.to_string()))?,
     };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_config::{NameFilter, NamePatterns};
+use truemirror_config::{NamePatterns, TopicFilter};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::address::Address;
 use truemirror_domain::side::{BySide, Side};
@@ -88,7 +88,7 @@ pub(super) struct Settings {
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,
     /// The topics that MirrorMaker 2 copies.
-    pub(super) copied_today: NameFilter,
+    pub(super) copied_today: TopicFilter,
 }
 
 /// The topics of the source that a mirror can have. Names with two underscores in front belong to
@@ -270,7 +270,7 @@ fn list(entries: &[impl ToString]) -> String {
 }
 
 /// An invalid pattern matches nothing. Parsing the configuration reports it later.
-pub(super) fn filter(include: &[String], exclude: &[String]) -> NameFilter {
+pub(super) fn filter(include: &[String], exclude: &[String]) -> TopicFilter {
     let [include, exclude] = [include, exclude].map(|texts| {
         let mut patterns = NamePatterns::default();
         for text in texts {
@@ -278,7 +278,11 @@ pub(super) fn filter(include: &[String], exclude: &[String]) -> NameFilter {
         }
         patterns
     });
-    NameFilter { include, exclude }
+    TopicFilter {
+        include,
+        exclude,
+        ..TopicFilter::default()
+    }
 }
 
 /// Text of a cluster in a comment must not begin a new line.
@@ -408,7 +412,7 @@ mod tests {
             prefix: None,
         };
         let text = configuration(&destination, &[draft]);
-        let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+        let config = Config::parse("test", &text, None).unwrap_or_else(|e| panic!("{e}\n{text}"));
         let mirror = config.mirrors.first().unwrap();
         assert_eq!(mirror.name, "a-to-b");
         assert_eq!(mirror.source.cluster_id.as_deref(), Some("one\n[http]"));
@@ -457,7 +461,7 @@ mod tests {
         };
         let drafts = [draft("eu", settings), draft("asia", Settings::default())];
         let text = configuration(&found("us", "us", &[]), &drafts);
-        let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+        let config = Config::parse("test", &text, None).unwrap_or_else(|e| panic!("{e}\n{text}"));
         let eu = &config.mirrors[0];
         let asia = &config.mirrors[1];
         assert_eq!(eu.metadata_refresh_interval.as_secs(), 5);

@@ -15,7 +15,7 @@ use truemirror_app::Daemon;
 use truemirror_cli::CommandLine;
 use truemirror_cli::call::call;
 use truemirror_cli::operate::OperateError;
-use truemirror_config::FullConfig;
+use truemirror_config::Config;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
 use truemirror_preflight::plan::plan;
@@ -42,7 +42,7 @@ struct Process {
     running: Option<JoinSet<()>>,
     restart_at: Instant,
     /// The configuration file.
-    file: watch::Sender<Option<FullConfig>>,
+    file: watch::Sender<Option<Config>>,
 }
 
 impl Process {
@@ -58,7 +58,7 @@ impl Process {
 
 thread_local! {
     /// Compiling the patterns of a configuration would take a quarter of the time of a journey.
-    static PARSED: RefCell<BTreeMap<String, FullConfig>> = const { RefCell::new(BTreeMap::new()) };
+    static PARSED: RefCell<BTreeMap<String, Config>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl Deployment {
         }
     }
 
-    fn config(&self, port: u16) -> FullConfig {
+    fn config(&self, port: u16) -> Config {
         let Self {
             name,
             keys,
@@ -159,7 +159,7 @@ impl Deployment {
             "#
         );
         let parse = |text: &String| {
-            FullConfig::parse("journey.toml", text).unwrap_or_else(|errors| panic!("{errors}"))
+            Config::parse("journey.toml", text, None).unwrap_or_else(|errors| panic!("{errors}"))
         };
         let mut config =
             PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone());
@@ -308,7 +308,7 @@ impl Outcome {
     }
 }
 
-async fn run(config: FullConfig, mut file: watch::Receiver<Option<FullConfig>>) {
+async fn run(config: Config, mut file: watch::Receiver<Option<Config>>) {
     crate::network::place(tokio::task::id(), config.listener.bind.port());
     let metrics = Metrics::new("0").unwrap();
     let mut daemon = Daemon::start(&config, &metrics).await.unwrap();

@@ -9,7 +9,6 @@ use rand::rngs::StdRng;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::{InMemory, Upstream};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -92,10 +91,7 @@ impl Process {
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);
         tasks.spawn(refresh_metadata(parts.source.clone(), contact));
-        tasks.spawn(freezable(
-            run(parts, AddedMirrorKeys::default(), Upstream::default()),
-            is_frozen,
-        ));
+        tasks.spawn(freezable(run(parts, Upstream::default()), is_frozen));
         Self {
             witness,
             partitions: (0..count)

@@ -51,7 +51,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
+use truemirror_config::{NamePatterns, OnUnselected, TopicFilter};
 use truemirror_coordinator::{Deletion, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::Link;
@@ -92,9 +92,9 @@ const LONGEST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub struct TopicsOptions {
     /// Which topics are mirrored.
-    pub filter: NameFilter,
+    pub filter: TopicFilter,
     /// The filters of earlier configurations. Topics that only these include are stopped.
-    pub earlier: Vec<NameFilter>,
+    pub earlier: Vec<TopicFilter>,
     /// Topic configs that are not copied.
     pub config_exclude: NamePatterns,
     /// The replication factor of created topics; -1: the destination's default.

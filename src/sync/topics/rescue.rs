@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::{Reason, show_obstacle};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
 use truemirror_kafka::cluster::tools::PREFIXED;
@@ -20,6 +20,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{at_destination, count};
+use super::reasons::show_obstacle;
 use super::step_error::{StepError, refused};
 
 /// A rescue that runs for so long has passed an earlier obstacle.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tracing::{info, warn};
-use truemirror_config::{NameFilter, OnUnselected};
+use truemirror_config::{OnUnselected, TopicFilter};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -18,7 +18,7 @@ use super::events::{Effect, Event};
 #[derive(Debug)]
 pub(super) struct Selection {
     selector: TopicSelector,
-    earlier: Vec<NameFilter>,
+    earlier: Vec<TopicFilter>,
     on_unselected: OnUnselected,
     /// The log says already which topics outside of the configuration stay as they are.
     logged: bool,
@@ -27,7 +27,7 @@ pub(super) struct Selection {
 impl Selection {
     pub(super) fn new(
         selector: TopicSelector,
-        earlier: Vec<NameFilter>,
+        earlier: Vec<TopicFilter>,
         on_unselected: OnUnselected,
     ) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Selection {
         }
     }
 
-    pub(super) fn filter(&self) -> &NameFilter {
+    pub(super) fn filter(&self) -> &TopicFilter {
         self.selector.filter()
     }
 
@@ -79,7 +79,7 @@ impl Selection {
             && self
                 .earlier
                 .iter()
-                .any(|filter| filter.matches(name) && filter.prefix() == self.filter().prefix())
+                .any(|filter| filter.matches(name) && filter.prefix == self.filter().prefix)
     }
 
     /// Stops topics that the configuration does not include any more, as an operator would.

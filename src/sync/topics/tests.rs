@@ -42,7 +42,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         wall_clock_ms: || 0,
         stop: CancellationToken::new(),
     };
-    let mut filter = NameFilter::default();
+    let mut filter = TopicFilter::default();
     filter.include.push(".*").unwrap();
     let options = TopicsOptions {
         filter,

@@ -2,6 +2,8 @@
 //! a15f72d. It stops compiling when an item loses its path, a signature changes, or an exhaustive
 //! type gets a variant or a field.
 
+mod configuration;
+
 use std::collections::BTreeSet;
 
 use regex::Regex;
@@ -53,6 +55,16 @@ fn the_root_exports_no_new_name() {
     assert_eq!(count, CALLER.matches("\nuse ").count());
 }
 
+/// True if `src/api` exports a frozen copy under this name, so that the type of the member may grow.
+fn is_frozen(module: &str, name: &str) -> bool {
+    let export = Regex::new(&format!(r"pub use crate::legacy::[^;]*\b{name}\b")).unwrap();
+    let path = format!("src/api/{module}.rs");
+    let modules = files("src/api", ".rs");
+    modules
+        .iter()
+        .any(|(file, text)| *file == path && export.is_match(text))
+}
+
 #[test]
 fn a_new_method_of_a_released_type_is_hidden() {
     let block = Regex::new(r"(?ms)^impl(?:<[^\n]*?>)? (\w+)\S* \{$.*?^\}").unwrap();
@@ -69,7 +81,7 @@ fn a_new_method_of_a_released_type_is_hidden() {
             for (_, [above, name]) in method.captures_iter(&found[0]).map(|one| one.extract()) {
                 let is_new = released.iter().any(|one| one.starts_with(&owner))
                     && !released.contains(&[owner[0], owner[1], name]);
-                if is_new && above.trim() != "#[doc(hidden)]" {
+                if is_new && above.trim() != "#[doc(hidden)]" && !is_frozen(owner[0], owner[1]) {
                     faults.push(format!(
                         "{file}: {}::{name} needs #[doc(hidden)]",
                         &found[1]

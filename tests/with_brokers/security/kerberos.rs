@@ -1,40 +1,75 @@
 //! Logins with Kerberos, against the KDC of MIT on loopback.
 
+use std::path::Path;
+use std::process::Child;
+
+use crate::security::connections::cluster;
+use crate::support::kafka::KafkaCluster;
+use crate::support::namespace::shell;
+use crate::support::process;
+
+/// A realm whose tickets last 8 s, with the keytabs `kafka`, `mirror` and `old`.
+pub(super) fn start_kdc(directory: &Path, port: u16) -> Child {
+    let at = directory.display();
+    let settings = format!(
+        "[libdefaults]\ndefault_realm = TEST\n[realms]\nTEST = {{\nkdc = 127.0.0.1:{port}\nkdc_listen = 127.0.0.1:{port}\n\
+         kdc_tcp_listen = 127.0.0.1:{port}\ndatabase_name = {at}/db\nkey_stash_file = {at}/stash\nmax_life = 8s\n}}\n"
+    );
+    std::fs::write(directory.join("krb5.conf"), settings).unwrap();
+    let environment = format!(
+        "cd {at}; export KRB5_CONFIG=$PWD/krb5.conf KRB5_KDC_PROFILE=$PWD/krb5.conf PATH=$PATH:/usr/sbin"
+    );
+    shell(&format!(
+        "{environment}; kdb5_util create -s -P master
+        kadmin.local addprinc -randkey kafka/127.0.0.1; kadmin.local ktadd -k kafka kafka/127.0.0.1
+        kadmin.local addprinc -randkey +requires_preauth mirror/host
+        kadmin.local ktadd -k old mirror/host; kadmin.local ktadd -k mirror mirror/host"
+    ));
+    process::spawn_logged(
+        "sh",
+        &["-c".to_owned(), format!("{environment}; exec krb5kdc -n")],
+        &directory.join("log"),
+    )
+}
+
+fn login_module(keytab: &Path, principal: &str) -> String {
+    format!(
+        "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+         keyTab={keytab:?} principal={principal:?}"
+    )
+}
+
+/// A cluster whose clients log in at the KDC that `start_kdc` has started in `directory`.
+pub(super) async fn kerberos_cluster(name: &str, directory: &Path) -> KafkaCluster {
+    let settings = directory.join("krb5.conf");
+    let module = login_module(&directory.join("kafka"), "kafka/127.0.0.1@TEST");
+
+    cluster(name, "SASL_PLAINTEXT", |mut options| {
+        options
+            .java_options
+            .push(format!("-Djava.security.krb5.conf={}", settings.display()));
+        options
+            .with("listener.name.client.sasl.enabled.mechanisms", "GSSAPI")
+            .with(
+                "listener.name.client.gssapi.sasl.jaas.config",
+                &format!("{module} isInitiator=false;"),
+            )
+            .with("sasl.kerberos.service.name", "kafka")
+            .with("sasl.kerberos.principal.to.local.rules", "RULE:[2:$1]")
+            .with("connections.max.reauth.ms", "10000")
+    })
+    .await
+}
+
 mod long {
     use std::path::Path;
-    use std::process::Child;
 
-    use crate::security::connections::cluster;
+    use super::{kerberos_cluster, login_module, start_kdc};
     use crate::support::daemon::{Daemon, config};
-    use crate::support::namespace::shell;
     use crate::support::operate::check;
     use crate::support::producer::records;
     use crate::support::steps::{arrives, produce};
     use crate::support::{poll_until, process};
-
-    /// A realm whose tickets last 8 s, with the keytabs `kafka`, `mirror` and `old`.
-    fn start_kdc(directory: &Path, port: u16) -> Child {
-        let at = directory.display();
-        let settings = format!(
-            "[libdefaults]\ndefault_realm = TEST\n[realms]\nTEST = {{\nkdc = 127.0.0.1:{port}\nkdc_listen = 127.0.0.1:{port}\n\
-         kdc_tcp_listen = 127.0.0.1:{port}\ndatabase_name = {at}/db\nkey_stash_file = {at}/stash\nmax_life = 8s\n}}\n"
-        );
-        std::fs::write(directory.join("krb5.conf"), settings).unwrap();
-        let environment = format!(
-            "cd {at}; export KRB5_CONFIG=$PWD/krb5.conf KRB5_KDC_PROFILE=$PWD/krb5.conf PATH=$PATH:/usr/sbin"
-        );
-        shell(&format!(
-            "{environment}; kdb5_util create -s -P master
-        kadmin.local addprinc -randkey kafka/127.0.0.1; kadmin.local ktadd -k kafka kafka/127.0.0.1
-        kadmin.local addprinc -randkey +requires_preauth mirror/host
-        kadmin.local ktadd -k old mirror/host; kadmin.local ktadd -k mirror mirror/host"
-        ));
-        process::spawn_logged(
-            "sh",
-            &["-c".to_owned(), format!("{environment}; exec krb5kdc -n")],
-            &directory.join("log"),
-        )
-    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_mirror_outlives_three_tickets_and_faults_are_named() {
@@ -42,29 +77,7 @@ mod long {
         let port = process::free_port();
         let mut kdc = start_kdc(directory.path(), port);
         let path = |name: &str| directory.path().join(name).display().to_string();
-        let module = |name, principal: &str| {
-            format!(
-                "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true keyTab={:?} principal={principal:?}",
-                path(name)
-            )
-        };
-        let side = async |name| {
-            cluster(name, "SASL_PLAINTEXT", |mut options| {
-                options
-                    .java_options
-                    .push(format!("-Djava.security.krb5.conf={}", path("krb5.conf")));
-                options
-                    .with("listener.name.client.sasl.enabled.mechanisms", "GSSAPI")
-                    .with(
-                        "listener.name.client.gssapi.sasl.jaas.config",
-                        &(module("kafka", "kafka/127.0.0.1@TEST") + " isInitiator=false;"),
-                    )
-                    .with("sasl.kerberos.service.name", "kafka")
-                    .with("sasl.kerberos.principal.to.local.rules", "RULE:[2:$1]")
-                    .with("connections.max.reauth.ms", "10000")
-            })
-            .await
-        };
+        let side = |name| kerberos_cluster(name, directory.path());
         let (source, destination) =
             tokio::join!(side("kerberos-source"), side("kerberos-destination"));
         source.create_topic("orders", 1, 1, &[]).await;
@@ -72,7 +85,7 @@ mod long {
             path("client"),
             format!(
                 "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config={};",
-                module("mirror", "mirror/host@TEST")
+                login_module(&directory.path().join("mirror"), "mirror/host@TEST")
             ),
         )
         .unwrap();

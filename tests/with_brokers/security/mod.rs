@@ -6,5 +6,6 @@ mod kerberos;
 mod permissions;
 mod properties_file;
 pub(crate) mod read_only;
+mod released_program;
 mod standby_fence;
 mod write_fence;

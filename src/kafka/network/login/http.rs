@@ -1,7 +1,6 @@
 //! Sends one HTTP request to an endpoint that gives tokens or credentials. Follows no redirect and
 //! uses no proxy. Must not know the content of requests and responses.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
-use truemirror_config::ClientTls;
+use truemirror_config::{ClientTls, Location};
 use truemirror_domain::error_chain::chain;
 use truemirror_security::TlsClient;
 use zeroize::Zeroizing;
@@ -44,7 +43,7 @@ pub(super) struct HttpResponse {
 impl HttpClient {
     /// Trusts the authorities in `ca_file`, else those of the system. `timeout` is the time limit
     /// of a request.
-    pub(super) fn new(ca_file: Option<PathBuf>, whose: &str, timeout: Duration) -> Self {
+    pub(super) fn new(ca_file: Option<Location>, whose: &str, timeout: Duration) -> Self {
         let tls = ClientTls {
             ca_file,
             identity: None,

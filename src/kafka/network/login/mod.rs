@@ -24,7 +24,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_config::{
-    Location, Oauth, Sasl, SecretSource, TokenOrigin, {self as config},
+    KerberosLogin, Oauth, Sasl, SecretSource, TokenOrigin, {self as config},
 };
 use truemirror_domain::error_chain::chain;
 use truemirror_security::{Secret, read_secret};
@@ -94,18 +94,22 @@ impl Login {
     /// the time limit of a request for a token.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let password = |mechanism, login: &config::Login| {
-            let secrets = match login.password.location() {
-                Location::Keytab(keytab) => {
-                    Secrets::Keytab(Box::new(Kerberos::new(&login.username, keytab, timeout)))
-                }
-                _ => Secrets::Stored(login.password.clone()),
-            };
+            let secrets = Secrets::Stored(login.password.clone());
             (mechanism, login.username.clone(), secrets)
         };
         let (mechanism, user, secrets) = match sasl {
             Sasl::Plain(login) => password(Mechanism::Plain, login),
             Sasl::ScramSha256(login) => password(Mechanism::ScramSha256, login),
             Sasl::ScramSha512(login) => password(Mechanism::ScramSha512, login),
+            Sasl::Kerberos(KerberosLogin { principal, keytab }) => {
+                let kerberos = Kerberos::new(principal, keytab.clone(), timeout);
+                // `Mechanism` has no GSSAPI. A login with a keytab takes its name from `Kerberos`.
+                (
+                    Mechanism::Plain,
+                    principal.clone(),
+                    Secrets::Keytab(Box::new(kerberos)),
+                )
+            }
             Sasl::OauthBearer(Oauth { token, .. }) => {
                 let of_source = |source| Secrets::Token(Box::new(source));
                 let (user, secrets) = match token {

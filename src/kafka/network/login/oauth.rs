@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::Method;
 use tokio::time::{Instant, timeout};
-use truemirror_config::{CloudProvider, Location, OauthClient};
+use truemirror_config::{CloudProvider, OauthClient, SecretSource};
 use truemirror_host::random::random;
 use truemirror_host::wall_clock;
 use truemirror_security::{Secret, read_secret};
@@ -75,7 +75,7 @@ impl TokenSource {
     pub(super) fn endpoint(client: &OauthClient, whose: &str, timeout: Duration) -> Self {
         let endpoint = Endpoint {
             client: client.clone(),
-            sends_raw: matches!(client.client_secret.location(), Location::Property(_)).into(),
+            sends_raw: matches!(client.client_secret, SecretSource::Property(_)).into(),
             http: HttpClient::new(client.ca_file.clone(), whose, timeout),
         };
         Self {
@@ -259,8 +259,9 @@ mod tests {
         let client = OauthClient {
             token_url: mock.url.clone(),
             client_id: "i".into(),
-            client_secret: truemirror_config::SecretSource::Env("S".into()),
+            client_secret: SecretSource::Env("S".into()),
             scope: None,
+            audience: None,
             ca_file: None,
         };
         let endpoint = Endpoint {

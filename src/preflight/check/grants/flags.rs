@@ -2,7 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use truemirror_config::FullConfig;
+use truemirror_config::Config;
 use truemirror_domain::side::Side;
 
 use super::needed::Extras;
@@ -67,7 +67,7 @@ pub struct GrantOptions {
 impl GrantOptions {
     /// With the file of a pair, `other_site` is its configuration at the other site. A pair needs
     /// all rights. Ignores the name of a cluster in `--side`.
-    pub fn new(flags: &GrantFlags, other_site: Option<&FullConfig>) -> Self {
+    pub fn new(flags: &GrantFlags, other_site: Option<&Config>) -> Self {
         let is_for = |work| other_site.is_some() || flags.work.contains(&work);
         let extras = Extras {
             drill: is_for(Work::Drill),
@@ -88,8 +88,8 @@ impl GrantOptions {
     /// Like [`Self::new`], but `--side` can also name a cluster, if `config` has a single mirror.
     pub fn resolve(
         flags: &GrantFlags,
-        config: &FullConfig,
-        other_site: Option<&FullConfig>,
+        config: &Config,
+        other_site: Option<&Config>,
     ) -> Result<Self, UnknownSide> {
         let mut options = Self::new(flags, other_site);
         if options.side.is_none()
@@ -102,12 +102,10 @@ impl GrantOptions {
     }
 }
 
-fn side_of_cluster(config: &FullConfig, name: &str) -> Option<Side> {
+fn side_of_cluster(config: &Config, name: &str) -> Option<Side> {
     let [mirror] = config.mirrors.as_slice() else {
         return None;
     };
-    let mut sides = config.cluster_names(mirror).into_iter().zip(Side::BOTH);
-    sides
-        .find(|(known, _)| *known == name)
-        .map(|(_, side)| side)
+    let names = config.cluster_names(mirror);
+    Side::BOTH.into_iter().find(|side| names[*side] == name)
 }

@@ -235,7 +235,7 @@ mod tests {
                     \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \
                     \"aws\"\n[[mirror]]\nname = \"m\"\n[mirror.source]\nbootstrap_servers = \
                     [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
-        let config = Config::parse("f", text).unwrap();
+        let config = Config::parse("f", text, None).unwrap();
         let printed = printed(&config, &GrantOptions::default(), &[]).await;
         let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
         let mut lines = printed.script.split('\n');

@@ -187,7 +187,7 @@ impl Direction<'_> {
         let filter = &mirror.topics.filter;
         let topics: Vec<_> = Scope::of_all(&filter.include)
             .into_iter()
-            .map(|scope| scope.behind(filter.prefix().text()))
+            .map(|scope| scope.behind(filter.prefix.text()))
             .collect();
         rights.add(Kind::Topic, &topics, COPY);
         let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
@@ -233,7 +233,9 @@ impl Direction<'_> {
         rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
         // A switch raises epochs by elections, and its way back replaces the ACLs of the write
         // fence.
-        if !mirror.acls.is_empty() || mirror.read_only == ReadOnlyPolicy::Acl || self.extras.switch
+        if !mirror.acls.filter.is_empty()
+            || mirror.read_only == ReadOnlyPolicy::Acl
+            || self.extras.switch
         {
             rights.add_on_cluster(&[ALTER]);
         }
@@ -289,7 +291,7 @@ mod tests {
 
     /// The commands of each cluster, without their common start.
     fn commands(text: &str, extras: Extras, version: Version) -> Vec<Vec<String>> {
-        let config = Config::parse("f", text).unwrap();
+        let config = Config::parse("f", text, None).unwrap();
         let of_account = |account: &Account<'_>| -> Vec<String> {
             let tools = Tools::example(account.endpoint.side);
             let start = tools.grant(&[], &[]) + " ";

@@ -42,9 +42,9 @@ impl Cloud {
     ) -> Result<(Secret, Duration), TokenError> {
         let environment = &self.environment;
         let http = &self.http;
-        match self.provider.aws_login() {
-            Some(login) => aws::token(login, broker, environment, http, now).await,
-            None => google::token(environment, http, now).await,
+        match &self.provider {
+            CloudProvider::Aws(login) => aws::token(login, broker, environment, http, now).await,
+            CloudProvider::Google => google::token(environment, http, now).await,
         }
     }
 }

@@ -1,0 +1,200 @@
+//! From a file or a text to checked values, for one site. Must not know the keys: `keys` and
+//! `security_keys` read them.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, Deserializer};
+
+use super::document::{Document, Section};
+use super::properties::{Properties, refuse_pipe};
+use super::security_keys::read_security;
+use super::text::decode;
+use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
+
+/// The environment variable with the id of the broker beside this process. Processes beside several
+/// brokers can share one file.
+const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
+
+/// A wrong path, such as /dev/zero, may have no end.
+const LARGEST_FILE_BYTES: u64 = 1 << 20;
+
+impl Config {
+    /// Reads and checks the file at `path`. `TRUEMIRROR_BROKER_ID` wins over
+    /// `destination.broker_id`. For `site` and the error see [`Self::parse`].
+    pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
+        let (file, text) = read_text(path)?;
+        let mut config = Self::parse(&file, &text, site)?;
+
+        if let Some(value) = std::env::var_os(BROKER_ID) {
+            config.destination.broker_id = Some(parse_broker_id(&value)?);
+        }
+        Ok(config)
+    }
+
+    /// Reads and checks the file at `path`, and also returns its tables for `site`. Ignores
+    /// `TRUEMIRROR_BROKER_ID`.
+    pub fn load_tables(
+        path: &Path,
+        site: Option<&str>,
+    ) -> Result<(Self, toml::Table), ConfigErrors> {
+        let (file, text) = read_text(path)?;
+        let config = Self::parse(&file, &text, site)?;
+
+        let tables = tables_of_site(&file, &text, site)?;
+        Ok((config, without_places(&file, tables)?))
+    }
+
+    /// The configuration of the other site, if the file at `path` is that of a pair.
+    pub fn load_other_site(&self, path: &Path) -> Option<Result<Self, ConfigErrors>> {
+        let site = self.other_site.as_deref()?;
+        Some(read_text(path).and_then(|(file, text)| Self::parse(&file, &text, Some(site))))
+    }
+
+    /// Checks `text`; `file` is its name in messages. `site` chooses one site in the file of a
+    /// pair, and the default is the destination. The error has all faults of the text.
+    pub fn parse(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
+        let (document, mut root) = Document::parse(file, text)?;
+        let source_in_file = sites::source_name(root.get_mut());
+        let other_site = resolve_site(file, &mut root, site)?;
+
+        Ok(Self {
+            site: site.map(str::to_owned),
+            first_active: other_site.as_ref().and(source_in_file),
+            other_site,
+            ..read_document(document, &root, keys::read)?
+        })
+    }
+}
+
+impl Security {
+    /// Reads the login of a command that calls a listener. The file has the keys of a
+    /// `[....security]` table, or the properties of a Kafka client, or a whole configuration. With
+    /// the last, the command logs in as the processes of `site` do.
+    pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
+        let (file, bytes) = read_bytes(path)?;
+
+        // TOML comes first, because a line of a long TOML text can look like a key of Kafka.
+        let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
+        let toml_errors = match text.and_then(|text| Self::parse_toml(&file, &text, site)) {
+            Ok(security) => return Ok(security),
+            Err(errors) => errors,
+        };
+
+        match Properties::parse(&bytes) {
+            Ok(properties) if client_properties::is_of_kafka(&properties) => {
+                refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
+                client_properties::read(path, &properties, "", None)
+            }
+            Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
+            _ => Err(toml_errors),
+        }
+    }
+
+    /// Reads the keys of a `[....security]` table from `text`; `file` is its name in messages.
+    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
+        let (document, root) = Document::parse(file, text)?;
+        read_document(document, &root, read_security)
+    }
+
+    /// If the text is no whole configuration either, the faults are those of a security table.
+    fn parse_toml(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
+        Self::parse(file, text).or_else(|errors| match Config::parse(file, text, site) {
+            Ok(config) => Ok(config.peers),
+            Err(_) => Err(errors),
+        })
+    }
+}
+
+/// The tables of the way back of the only mirror in a valid `text`.
+pub fn tables_of_way_back(
+    file: &str,
+    text: &str,
+    site: Option<&str>,
+) -> Result<toml::Table, ConfigErrors> {
+    let mut tables = tables_of_site(file, text, site)?;
+    sites::reverse(tables.get_mut());
+    without_places(file, tables)
+}
+
+fn tables_of_site<'t>(
+    file: &'t str,
+    text: &'t str,
+    site: Option<&str>,
+) -> Result<Spanned<DeTable<'t>>, ConfigErrors> {
+    let (_, mut root) = Document::parse(file, text)?;
+    resolve_site(file, &mut root, site)?;
+    Ok(root)
+}
+
+fn without_places(file: &str, root: Spanned<DeTable<'_>>) -> Result<toml::Table, ConfigErrors> {
+    toml::Table::deserialize(Deserializer::from(root))
+        .map_err(|error| ConfigErrors::whole_file(file, error.message().to_owned()))
+}
+
+/// Returns the other site, if the file is that of a pair.
+fn resolve_site(
+    file: &str,
+    root: &mut Spanned<DeTable<'_>>,
+    site: Option<&str>,
+) -> Result<Option<String>, ConfigErrors> {
+    sites::resolve(root.get_mut(), site)
+        .map_err(|error| ConfigErrors::whole_file(file, format!("site: {error}")))
+}
+
+fn parse_broker_id(value: &OsStr) -> Result<i32, ConfigErrors> {
+    const ALLOWED: &str = "allowed: the node.id of a broker, a whole number from 0";
+
+    let text = value.to_string_lossy();
+    let broker_id = text.parse().ok().filter(|id| *id >= 0);
+    broker_id
+        .ok_or_else(|| ConfigErrors::whole_file(BROKER_ID, format!("found {text:?}, {ALLOWED}")))
+}
+
+fn read_document<T>(
+    document: Document<'_>,
+    table: &Spanned<DeTable<'_>>,
+    read: impl FnOnce(&Section<'_>) -> T,
+) -> Result<T, ConfigErrors> {
+    let root = document.root(table.get_ref());
+    let value = read(&root);
+    root.finish();
+
+    let faults = document.into_errors();
+    if faults.is_empty() {
+        Ok(value)
+    } else {
+        Err(ConfigErrors { faults })
+    }
+}
+
+/// The name of the file in messages, and its text.
+fn read_text(path: &Path) -> Result<(String, String), ConfigErrors> {
+    let (file, bytes) = read_bytes(path)?;
+    let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
+    Ok((file, text.into_owned()))
+}
+
+/// The name of the file in messages, and its bytes.
+fn read_bytes(path: &Path) -> Result<(String, Vec<u8>), ConfigErrors> {
+    let file = path.display().to_string();
+    let mut bytes = Vec::new();
+    let length = File::open(path)
+        .and_then(|opened| opened.take(LARGEST_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(&file, &error))?;
+
+    if u64::try_from(length).is_ok_and(|length| length > LARGEST_FILE_BYTES) {
+        let message = "the file is larger than 1 MiB, so it is not a configuration";
+        return Err(ConfigErrors::whole_file(&file, message.to_owned()));
+    }
+    Ok((file, bytes))
+}
+
+fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {
+    ConfigErrors::whole_file(file, format!("cannot be read: {why}"))
+}

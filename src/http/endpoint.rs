@@ -1,0 +1,261 @@
+//! Responds to one request: checks its token, and builds the body for its path. Must not know
+//! connections.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http_body_util::Full;
+use hyper::header::{
+    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName,
+    HeaderValue, WWW_AUTHENTICATE,
+};
+use hyper::{Method, Response, StatusCode};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::access::BearerToken;
+use super::history::History;
+use super::sources::{Readiness, Sources};
+use super::{page, peers, status_json};
+
+/// How long the verdicts of one inspection serve all readers.
+const VERDICTS_AGE: Duration = Duration::from_secs(1);
+const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const PATHS: &str = "\
+truemirror: paths of this endpoint
+
+/metrics        for Prometheus
+/livez          200 while the process lives
+/readyz         200 when it can work, else 503 with what is missing
+/api/v1/status  mirrors and partitions, as JSON
+/api/v1/peers   partitions of the other processes, as JSON
+/api/v1/history lag and throughput of the last six hours, as JSON
+/api/v1/readiness obstacles to a switch, and tasks, as JSON
+";
+
+pub(super) struct Endpoint {
+    sources: Sources,
+    /// The last verdicts with their time. All readers share one inspection.
+    last_verdicts: Mutex<Option<(Instant, Bytes)>>,
+    history: Arc<History>,
+    token: Option<BearerToken>,
+    /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones
+    /// wait.
+    one_at_a_time: Arc<Mutex<()>>,
+}
+
+impl Endpoint {
+    pub(super) fn new(sources: Sources, history: Arc<History>, token: Option<BearerToken>) -> Self {
+        Self {
+            sources,
+            last_verdicts: Mutex::default(),
+            history,
+            token,
+            one_at_a_time: Arc::new(Mutex::new(())),
+        }
+    }
+
+    pub(super) async fn handle(
+        &self,
+        method: &Method,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Response<Full<Bytes>> {
+        let is_page = path == "/" && page::is_wanted(headers);
+        // Kubernetes and health checks have no token. The page holds no data, and asks its reader
+        // for the token.
+        let is_public = is_page || matches!(path, "/livez" | "/readyz");
+        if let Some(token) = &self.token
+            && !is_public
+            && !token.is_in(headers).await
+        {
+            return unauthorized();
+        }
+
+        let is_known = matches!(
+            path,
+            "/" | "/metrics"
+                | "/livez"
+                | "/readyz"
+                | "/api/v1/status"
+                | "/api/v1/peers"
+                | "/api/v1/history"
+                | "/api/v1/readiness"
+        );
+        if is_known && !matches!(*method, Method::GET | Method::HEAD) {
+            let message = "only GET: nothing can be changed here\n";
+            let response = text(StatusCode::METHOD_NOT_ALLOWED, message);
+            return with_header(response, ALLOW, "GET, HEAD");
+        }
+
+        match path {
+            "/" if is_page => {
+                page::response().unwrap_or_else(|error| internal_error(&error.to_string()))
+            }
+            "/" => text(StatusCode::OK, PATHS),
+            "/livez" => text(StatusCode::OK, "ok\n"),
+            "/readyz" => readyz(&(self.sources.readiness)()),
+            "/metrics" => {
+                let sources = self.sources.clone();
+                self.off_thread(METRICS_TEXT, move || {
+                    (sources.refresh)();
+                    Ok(sources.metrics.text()?.into_bytes())
+                })
+                .await
+            }
+            "/api/v1/status" => {
+                let sources = self.sources.clone();
+                let state_error = self
+                    .sources
+                    .state_error
+                    .as_ref()
+                    .and_then(|error| error.borrow().clone());
+                self.json(headers, move || {
+                    status_json::encode(&(sources.status)(), state_error.as_deref())
+                })
+                .await
+            }
+            "/api/v1/peers" => {
+                let responses = (self.sources.peers)().await;
+                self.json(headers, move || peers::encode(&responses)).await
+            }
+            "/api/v1/readiness" => {
+                respond(StatusCode::OK, "application/json", self.verdicts().await)
+            }
+            "/api/v1/history" => {
+                let history = Arc::clone(&self.history);
+                self.json(headers, move || history.encode(Instant::now()))
+                    .await
+            }
+            _ => text(StatusCode::NOT_FOUND, "not found; / lists the paths\n"),
+        }
+    }
+
+    async fn verdicts(&self) -> Bytes {
+        let mut last = self.last_verdicts.lock().await;
+        match (&*last, &self.sources.verdicts) {
+            (Some((at, json)), _) if at.elapsed() < VERDICTS_AGE => json.clone(),
+            (_, Some(inspect)) => {
+                let json = Bytes::from(inspect().await);
+                *last = Some((Instant::now(), json.clone()));
+                json
+            }
+            (_, None) => Bytes::from_static(br#"{"mirrors":[]}"#),
+        }
+    }
+
+    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000
+    /// partitions are megabytes.
+    async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
+    where
+        F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
+    {
+        let is_gzip = takes_gzip(headers);
+        let work = move || {
+            let bytes = work()?;
+            if !is_gzip {
+                return Ok(bytes);
+            }
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+            encoder.write_all(&bytes)?;
+            Ok(encoder.finish()?)
+        };
+
+        let response = self.off_thread("application/json", work).await;
+        if is_gzip && response.status() == StatusCode::OK {
+            return with_header(response, CONTENT_ENCODING, "gzip");
+        }
+        response
+    }
+
+    async fn off_thread<F>(&self, content_type: &'static str, work: F) -> Response<Full<Bytes>>
+    where
+        F: FnOnce() -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+    {
+        // The guard stays until the work is done. If a client hangs up, a second gathering must not
+        // start beside the first.
+        let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
+        let task = tokio::task::spawn_blocking(move || {
+            let result = work();
+            drop(guard);
+            result
+        });
+
+        let reason = match task.await {
+            Ok(Ok(bytes)) => return respond(StatusCode::OK, content_type, Bytes::from(bytes)),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => error.to_string(),
+        };
+        internal_error(&reason)
+    }
+}
+
+fn internal_error(reason: &str) -> Response<Full<Bytes>> {
+    warn!(error = %reason, "http answer could not be built");
+    text(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "the answer could not be built; the log says why\n",
+    )
+}
+
+/// True if the client accepts gzip by name, and not with the weight 0.
+pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
+    let accepted = headers.get(ACCEPT_ENCODING).map(HeaderValue::to_str);
+    let Some(Ok(accepted)) = accepted else {
+        return false;
+    };
+
+    accepted.split(',').any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
+        let weight = weight.trim().strip_prefix("q=").map(str::parse::<f32>);
+        name.trim().eq_ignore_ascii_case("gzip")
+            && matches!(weight, Some(Ok(weight)) if weight > 0.0)
+    })
+}
+
+/// Refuses a request without the token. The response is the same for every path, so it does not
+/// show which paths exist.
+fn unauthorized() -> Response<Full<Bytes>> {
+    let message =
+        "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";
+    with_header(
+        text(StatusCode::UNAUTHORIZED, message),
+        WWW_AUTHENTICATE,
+        "Bearer",
+    )
+}
+
+fn readyz(readiness: &Readiness) -> Response<Full<Bytes>> {
+    if readiness.missing.is_empty() {
+        return text(StatusCode::OK, "ok\n");
+    }
+    let body = format!("not ready\n- {}\n", readiness.missing.join("\n- "));
+    text(StatusCode::SERVICE_UNAVAILABLE, body)
+}
+
+fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    respond(status, PLAIN_TEXT, body.into())
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = status;
+    let response = with_header(response, CONTENT_TYPE, content_type);
+    with_header(response, CACHE_CONTROL, "no-store")
+}
+
+fn with_header(
+    mut response: Response<Full<Bytes>>,
+    name: HeaderName,
+    value: &'static str,
+) -> Response<Full<Bytes>> {
+    let value = HeaderValue::from_static(value);
+    response.headers_mut().insert(name, value);
+    response
+}

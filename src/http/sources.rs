@@ -1,0 +1,62 @@
+//! The functions through which the endpoint reads the state of the process.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use truemirror_domain::status::Status;
+use truemirror_metrics::Metrics;
+
+use super::peers::PeerResponse;
+
+/// Returns the current state of the process. Called off the async threads; should take milliseconds
+/// at most.
+pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
+
+/// Requests the figures of the other processes. Must end within seconds.
+pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerResponse>> + Send + Sync>;
+
+/// Returns whether the process can do its work. Must be quick.
+pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
+
+/// Brings gauges that grow with time (lag, last contact) up to date before a scrape. Called off the
+/// async threads.
+pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
+
+/// Inspects the clusters, and returns the JSON of `/api/v1/readiness`. Must end within seconds.
+pub type VerdictsSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+
+/// Whether the process can do its own work. An unreachable source does not matter here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readiness {
+    /// A message for each unmet condition. If this is empty, the process is ready.
+    pub missing: Vec<String>,
+}
+
+/// Where the endpoint gets what it shows.
+#[derive(Clone)]
+pub struct Sources {
+    /// The metrics.
+    pub metrics: Metrics,
+    /// Called before each scrape.
+    pub refresh: MetricsRefresh,
+    /// For `/readyz`.
+    pub readiness: ReadinessSource,
+    /// For `/api/v1/status`.
+    pub status: StatusSource,
+    /// For `/api/v1/peers`.
+    pub peers: PeersSource,
+    /// For `/api/v1/status`: why the state topic takes no writes.
+    pub state_error: Option<watch::Receiver<Option<String>>>,
+    /// For `/api/v1/readiness`. Without it the response has no mirror.
+    pub verdicts: Option<VerdictsSource>,
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sources")
+            .field("metrics", &self.metrics)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,51 @@
+//! `drill`, `reverse`, `strimzi` and `verify` with the released configuration, and without a site.
+
+use std::path::PathBuf;
+
+use truemirror_cli::drill::{DrillArgs, DrillError, DrillReport};
+use truemirror_cli::verify::{VerifyArgs, VerifyCommandError};
+use truemirror_setup::reverse::{ReverseArgs, ReverseError};
+use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
+
+use crate::legacy::config::tables::Config;
+
+/// Proves a failover with a topic of its own. `run` runs the daemon for this topic.
+///
+/// # Errors
+/// See [`DrillError`]. A failed step is part of the report.
+pub async fn drill<R>(
+    args: &DrillArgs,
+    wall_clock_ms: fn() -> i64,
+    run: impl FnOnce(Config, PathBuf) -> R,
+) -> Result<DrillReport, DrillError>
+where
+    R: Future<Output = Result<(), String>>,
+{
+    let run = |config: truemirror_config::Config, path| run(config.into(), path);
+    truemirror_cli::drill::drill(args, None, wall_clock_ms, run).await
+}
+
+/// The configuration for the way back, as TOML with comments on what must be filled in or checked.
+///
+/// # Errors
+/// See [`ReverseError`].
+pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
+    truemirror_setup::reverse::reverse(args, None)
+}
+
+/// The `KafkaTopic` resources as YAML documents.
+///
+/// # Errors
+/// See [`StrimziError`].
+pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, StrimziError> {
+    truemirror_setup::strimzi::strimzi(&config.clone().into(), args).await
+}
+
+/// Compares the mirrors and prints the result on standard output, progress on standard error. True
+/// if all is equal.
+///
+/// # Errors
+/// See [`VerifyCommandError`].
+pub async fn verify(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyCommandError> {
+    truemirror_cli::verify::run(&config.clone().into(), args).await
+}

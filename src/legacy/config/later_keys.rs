@@ -1,0 +1,51 @@
+//! The keys for which the released types have no field.
+//!
+//! They travel in private fields of a mirror's `acls` and `topics.config_exclude`. There are two
+//! carriers, so that a program can replace either of them.
+
+use truemirror_config as plain;
+use truemirror_domain::state_topic::late_start::Start;
+
+/// The later keys of one mirror, and those of its file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LaterKeys {
+    pub(super) source_name: Option<String>,
+    pub(super) start: Start,
+    pub(super) join_exclude: plain::NamePatterns,
+    pub(super) ignore_principals: plain::NamePatterns,
+    pub(super) fence_standby: bool,
+    pub(super) file: LaterFileKeys,
+}
+
+/// The later keys outside of the mirrors.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LaterFileKeys {
+    pub(super) destination_name: Option<String>,
+    pub(super) site: Option<String>,
+    pub(super) other_site: Option<String>,
+    pub(super) first_active: Option<String>,
+}
+
+impl LaterKeys {
+    pub(super) fn of(mirror: &plain::Mirror, file: LaterFileKeys) -> Self {
+        Self {
+            source_name: mirror.source.name.clone(),
+            start: mirror.topics.start,
+            join_exclude: mirror.topics.join_exclude.clone(),
+            ignore_principals: mirror.acls.ignore_principals.clone(),
+            fence_standby: mirror.policy.fence_standby,
+            file,
+        }
+    }
+}
+
+impl LaterFileKeys {
+    pub(super) fn of(config: &plain::Config) -> Self {
+        Self {
+            destination_name: config.destination.name.clone(),
+            site: config.site.clone(),
+            other_site: config.other_site.clone(),
+            first_active: config.first_active.clone(),
+        }
+    }
+}

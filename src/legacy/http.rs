@@ -1,0 +1,83 @@
+//! The released HTTP endpoint, without its later sources.
+
+use std::fmt;
+
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use truemirror_http::{self as plain, MetricsRefresh, PeersSource, ReadinessSource, StatusSource};
+use truemirror_metrics::Metrics;
+use truemirror_security::FileError;
+
+use super::config::security::SecretSource;
+use super::security::TlsServer;
+
+/// Where the endpoint gets what it shows.
+#[derive(Clone)]
+pub struct Sources {
+    /// The metrics.
+    pub metrics: Metrics,
+    /// Called before each scrape.
+    pub refresh: MetricsRefresh,
+    /// For `/readyz`.
+    pub readiness: ReadinessSource,
+    /// For `/api/v1/status`.
+    pub status: StatusSource,
+    /// For `/api/v1/peers`.
+    pub peers: PeersSource,
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sources")
+            .field("metrics", &self.metrics)
+            .finish_non_exhaustive()
+    }
+}
+
+/// How the endpoint is secured; by default not at all.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// TLS for every connection; `None`: the endpoint speaks without it.
+    pub tls: Option<TlsServer>,
+    /// The token that requests must carry. The status page, `/livez` and `/readyz` need none.
+    pub token: Option<BearerToken>,
+}
+
+/// The token that requests must carry. A new token in its file replaces the old one.
+#[derive(Clone, Debug)]
+pub struct BearerToken(plain::BearerToken);
+
+impl BearerToken {
+    /// Reads the token. Blocks for as long as the file system does.
+    ///
+    /// # Errors
+    /// If there is no token, or if no header can carry it. A later error of the file is tolerated:
+    /// the former token stays in use.
+    pub fn new(source: &SecretSource) -> Result<Self, FileError> {
+        plain::BearerToken::new(&source.clone().into()).map(Self)
+    }
+}
+
+/// Serves the clients that `access` lets in on `listener`, until `stop`.
+pub async fn serve(
+    listener: TcpListener,
+    sources: Sources,
+    access: Access,
+    stop: CancellationToken,
+) {
+    let sources = plain::Sources {
+        metrics: sources.metrics,
+        refresh: sources.refresh,
+        readiness: sources.readiness,
+        status: sources.status,
+        peers: sources.peers,
+        state_error: None,
+        verdicts: None,
+    };
+    let access = plain::Access {
+        tls: access.tls.map(|tls| tls.0),
+        token: access.token.map(|token| token.0),
+    };
+
+    plain::serve(listener, sources, access, stop).await;
+}

@@ -1,0 +1,144 @@
+//! Explains why there is no TLS connection, with the remedy.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::{AlertDescription, CertificateError as Verdict};
+
+use super::trusted::{Outdated, SelfSigned};
+use super::watched::FileError;
+
+/// Why there is no TLS connection.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// Our certificate or key files cannot be used.
+    #[error("the files for TLS cannot be used: {0}")]
+    Files(FileError),
+    /// The host is neither a name nor an address, so no certificate can match it.
+    #[error("{host:?} is neither a host name nor an address, so that no certificate can be for it")]
+    Host {
+        /// The host as it was given.
+        host: String,
+    },
+    /// The other side does not answer in TLS.
+    #[error("the other side does not speak TLS there")]
+    NotTls,
+    /// The other side closes the connection during the handshake.
+    #[error(
+        "the other side closed the connection during the TLS handshake: it does not speak TLS \
+         there, or it refuses the connection"
+    )]
+    Closed,
+    /// The certificate of the other side is not valid.
+    #[error("its certificate {why}")]
+    Certificate {
+        /// The reason why the certificate is invalid.
+        why: String,
+    },
+    /// The other side refuses the handshake with a TLS alert.
+    #[error("the other side refused the TLS handshake ({alert}): {why}")]
+    Refused {
+        /// The name of the alert.
+        alert: String,
+        /// The usual cause of this alert.
+        why: &'static str,
+    },
+    /// The handshake fails for another reason.
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(String),
+    /// The network fails during the handshake.
+    #[error("network error in the TLS handshake: {0}")]
+    Io(Arc<io::Error>),
+}
+
+impl TlsError {
+    /// Without a certificate of our own, a refusal may mean that the server requires one.
+    pub(super) fn of(error: io::Error, has_certificate: bool) -> Self {
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(cause) => Self::of_rustls(cause, has_certificate),
+            None => match error.kind() {
+                io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::BrokenPipe => Self::Closed,
+                _ => Self::Io(Arc::new(error)),
+            },
+        }
+    }
+
+    pub(super) fn of_rustls(error: &rustls::Error, has_certificate: bool) -> Self {
+        match error {
+            rustls::Error::InvalidMessage(_) => Self::NotTls,
+            rustls::Error::InvalidCertificate(verdict) => Self::Certificate {
+                why: certificate_message(verdict),
+            },
+            rustls::Error::AlertReceived(alert) => Self::Refused {
+                alert: format!("{alert:?}"),
+                why: alert_message(*alert, has_certificate),
+            },
+            other => Self::Handshake(other.to_string()),
+        }
+    }
+}
+
+fn certificate_message(verdict: &Verdict) -> String {
+    match verdict {
+        Verdict::Expired | Verdict::ExpiredContext { .. } => {
+            "has expired: renew it there, or look at this machine's clock".to_owned()
+        }
+        Verdict::NotValidYet | Verdict::NotValidYetContext { .. } => {
+            "is not valid yet: look at the clocks of both machines".to_owned()
+        }
+        Verdict::UnknownIssuer => "is from an authority that is not trusted here: ca_file or the \
+                                   trust store must hold the certificate of the authority that \
+                                   issued it"
+            .to_owned(),
+        Verdict::NotValidForName => "is for another host".to_owned(),
+        Verdict::NotValidForNameContext {
+            expected,
+            presented,
+        } => format!(
+            "is for another host: {} was asked for, it is for {}; correct the address (brokers \
+             name theirs in advertised.listeners) or the certificate's names",
+            expected.to_str(),
+            if presented.is_empty() {
+                "none".to_owned()
+            } else {
+                presented.join(", ")
+            }
+        ),
+        Verdict::Revoked => "has been revoked".to_owned(),
+        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => {
+            other.to_string()
+        }
+        other => format!("is not valid: {other}"),
+    }
+}
+
+fn alert_message(alert: AlertDescription, has_certificate: bool) -> &'static str {
+    match alert {
+        // Java sends `BadCertificate` where other servers send `CertificateRequired`.
+        AlertDescription::CertificateRequired | AlertDescription::BadCertificate
+            if !has_certificate =>
+        {
+            "it requires a client certificate: set cert_file and key_file, or keystore_file (in a \
+             properties file: ssl.keystore.location)"
+        }
+        AlertDescription::CertificateExpired => "our certificate has expired",
+        AlertDescription::UnknownCA => {
+            "it does not trust the authority that issued our certificate"
+        }
+        AlertDescription::BadCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateRequired
+        | AlertDescription::AccessDenied => "it does not take our certificate",
+        AlertDescription::ProtocolVersion => {
+            "it has no version of TLS in common with us (1.2, 1.3)"
+        }
+        AlertDescription::HandshakeFailure => {
+            "it has no cipher in common with us, or requires a client certificate"
+        }
+        _ => "its log says why",
+    }
+}
