@@ -6,9 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::watch;
-use tokio::task::{
-    Id, {self},
-};
+use tokio::task::{self, Id};
 use truemirror_host::simulated;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +49,9 @@ pub(crate) fn change(change: impl FnOnce(&mut BTreeMap<(u16, u16), Cut>)) {
 
 fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {
     let Some(host) = host() else { return server };
-    let (ours, mut client) = duplex(1 << 20);
+    let (callers_end, mut client) = duplex(1 << 20);
     let mut cuts = NETWORK.with_borrow(|network| network.cuts.subscribe());
+
     #[expect(
         clippy::disallowed_methods,
         reason = "the task ends with its connection"
@@ -69,5 +68,5 @@ fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {
             }
         }
     });
-    ours
+    callers_end
 }

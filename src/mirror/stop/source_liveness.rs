@@ -105,9 +105,7 @@ async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{
-        ErrorKind, {self},
-    };
+    use std::io::{self, ErrorKind};
 
     use futures::future::BoxFuture;
     use truemirror_domain::side::Side;

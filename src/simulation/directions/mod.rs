@@ -41,9 +41,11 @@ fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
 
     while !ready.contains(&key(&world)) && !world.is_ready() {
         passed.push(key(&world));
-        let next = world
-            .next_without_faults()
-            .filter(|_| events.len() < MOST_EVENTS);
+        let next = if events.len() < MOST_EVENTS {
+            world.next_without_faults()
+        } else {
+            None
+        };
         let Some((side, event, outcome)) = next else {
             return Err(Fault {
                 law: "the pair does not become ready",

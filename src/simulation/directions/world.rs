@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, plan};
 use truemirror_domain::failback::snapshot::{
-    Direction, HeldConfigs, Link, Snapshot, TopicFacts, {self},
+    self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
 };
 use truemirror_domain::shard::{Command, FenceChange, StopOptions, TopicChange};
 use truemirror_domain::state_topic::commands::{Cause, Commands};
@@ -122,9 +122,9 @@ pub(super) struct World {
 type Outcome = Result<World, &'static str>;
 
 /// `None` if the event is not possible now.
-type Step = Option<Result<(), &'static str>>;
+type Applied = Option<Result<(), &'static str>>;
 
-const DONE: Step = Some(Ok(()));
+const DONE: Applied = Some(Ok(()));
 
 fn require(condition: bool) -> Option<()> {
     condition.then_some(())
@@ -176,7 +176,9 @@ impl World {
         for event in Event::ALL {
             for side in 0..2 {
                 let moves_clients = event == Event::Start && side == self.clients;
-                if let Some(outcome) = self.after(side, event).filter(|_| !moves_clients) {
+                if let Some(outcome) = self.after(side, event)
+                    && !moves_clients
+                {
                     return Some((side, event, outcome));
                 }
             }
@@ -198,7 +200,7 @@ impl World {
         (next != *self).then_some(Ok(next))
     }
 
-    fn apply(&mut self, side: usize, event: Event) -> Step {
+    fn apply(&mut self, side: usize, event: Event) -> Applied {
         match event {
             Event::ReadPair => self.read_pair(side).and(DONE),
             Event::Claim => self.claim(side),
@@ -249,9 +251,10 @@ impl World {
             source: view.facts(there.log.as_ref()),
             destination: here.stored.facts(here.log.as_ref()),
             is_selected: true,
-            held_configs: match here.stored.was_held() && here.has_lost_configs {
-                true => HeldConfigs::Removed,
-                false => HeldConfigs::Untouched,
+            held_configs: if here.stored.was_held() && here.has_lost_configs {
+                HeldConfigs::Removed
+            } else {
+                HeldConfigs::Untouched
             },
             is_chosen: here.stored.is_chosen,
             is_repair_allowed: false,
@@ -313,12 +316,11 @@ impl World {
 
         let ours = site.stored.record.as_ref();
         let theirs = site.view.as_ref()?.record.as_ref();
-        require(match is_by_operator {
-            true => old_version::is_free(theirs),
-            false => {
-                self.sites[1 - side].log.is_some()
-                    && old_version::takes_turn(ours, theirs, site.log.is_some())
-            }
+        require(if is_by_operator {
+            old_version::is_free(theirs)
+        } else {
+            self.sites[1 - side].log.is_some()
+                && old_version::takes_turn(ours, theirs, site.log.is_some())
         })?;
         Some(Commands {
             turn: old_version::next_turn(ours, theirs),
@@ -326,7 +328,7 @@ impl World {
         })
     }
 
-    fn begin_take(&mut self, side: usize, is_by_operator: bool) -> Step {
+    fn begin_take(&mut self, side: usize, is_by_operator: bool) -> Applied {
         let site = &mut self.sites[side];
         require(site.take.is_none())?;
         site.stored
@@ -339,14 +341,14 @@ impl World {
     }
 
     /// A round also settles the claim of a killed process.
-    fn claim(&mut self, side: usize) -> Step {
+    fn claim(&mut self, side: usize) -> Applied {
         let record = self.sites[side].stored.record.as_ref();
         let has_claim = record.is_some_and(|record| record.claim.is_some());
         require(has_claim || self.due_turn(side, false).is_some())?;
         self.begin_take(side, false)
     }
 
-    fn start(&mut self, side: usize) -> Step {
+    fn start(&mut self, side: usize) -> Applied {
         require(self.sites[1 - side].log.is_some() && !self.sites[side].stored.is_unfinished())?;
 
         // `status` reads both state topics.
@@ -364,7 +366,7 @@ impl World {
         self.begin_take(side, true)
     }
 
-    fn settle(&mut self, side: usize) -> Step {
+    fn settle(&mut self, side: usize) -> Applied {
         let take = self.sites[side].take.take().filter(|take| take.has_read)?;
         let turn = self.due_turn(side, take.is_by_operator);
         let continues = self.topic_plan(side).phase_of_pair.has_turn();
@@ -374,7 +376,10 @@ impl World {
         let commands_before = site.stored.commands;
         let is_started = site.stored.decide(|draft| {
             let is_started = draft.settle_claim(&MIRROR, &TOPIC, 0, turn);
-            if let Some(theirs) = theirs.filter(|_| is_started && continues) {
+            if let Some(theirs) = theirs
+                && is_started
+                && continues
+            {
                 draft.continue_topics(&MIRROR, &TOPIC, &theirs);
             }
             if is_started && take.is_by_operator {
@@ -413,13 +418,14 @@ impl World {
         Some((source, site.log.as_ref()))
     }
 
-    fn copy(&mut self, side: usize) -> Step {
+    fn copy(&mut self, side: usize) -> Applied {
         let site = &self.sites[side];
         let is_stopped = site.stored.record.is_some() && !site.stored.is_copying();
         require(!is_stopped)?;
-        require(match site.is_old {
-            true => site.stored.is_copying(),
-            false => self.topic_plan(side).act == Act::Copy,
+        require(if site.is_old {
+            site.stored.is_copying()
+        } else {
+            self.topic_plan(side).act == Act::Copy
         })?;
 
         let (source, destination) = self.copied_logs(side)?;
@@ -467,7 +473,7 @@ impl World {
         Some(())
     }
 
-    fn fence(&mut self, side: usize) -> Step {
+    fn fence(&mut self, side: usize) -> Applied {
         require(
             self.sites[side].stored.is_copying()
                 && !self.sites[side].is_fenced
@@ -482,14 +488,14 @@ impl World {
             .decide(|draft| draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), change)]));
         site.is_fenced = true;
 
-        match side == self.clients && !self.is_command_lost {
-            true => Some(Err(LOCKS_OUT)),
-            false => DONE,
+        if side == self.clients && !self.is_command_lost {
+            return Some(Err(LOCKS_OUT));
         }
+        DONE
     }
 
     /// The vetoes of the logs are left out, so the direction alone must keep the records.
-    fn repair(&mut self, side: usize) -> Step {
+    fn repair(&mut self, side: usize) -> Applied {
         require(self.sites[side].stored.is_copying())?;
         self.read_pair(side)?;
         require(self.sites[side].is_old || self.topic_plan(side).repair.is_ok())?;
@@ -497,17 +503,19 @@ impl World {
         let (source, copy) = self.copied_logs(side)?;
         let copy = copy?;
         let pairs = copy.records.iter().zip(&source.records);
-        let common = pairs.take_while(|(one, other)| one == other).count();
+        let common = pairs
+            .take_while(|(copied, original)| copied == original)
+            .count();
         require(common < copy.records.len())?;
 
         self.sites[side].log.as_mut()?.records.truncate(common);
-        match side == self.clients && (!self.is_command_lost || self.is_all_old()) {
-            true => Some(Err(REMOVES_RECORDS)),
-            false => DONE,
+        if side == self.clients && (!self.is_command_lost || self.is_all_old()) {
+            return Some(Err(REMOVES_RECORDS));
         }
+        DONE
     }
 
-    fn release(&mut self, side: usize) -> Step {
+    fn release(&mut self, side: usize) -> Applied {
         require(self.sites[side].has_lost_configs && self.topic_plan(side).act == Act::Release)?;
         let command = self.command(side, Cause::Release);
         let stored = &mut self.sites[side].stored;
@@ -515,7 +523,7 @@ impl World {
         DONE
     }
 
-    fn store_commands(&mut self, side: usize) -> Step {
+    fn store_commands(&mut self, side: usize) -> Applied {
         require(!self.sites[side].is_old)?;
         self.read_pair(side)?;
         let updates = self.plan(side).updates;
@@ -527,7 +535,7 @@ impl World {
     }
 
     /// Removes the record of topics that are gone, and after it the record of their commands.
-    fn forget(&mut self, side: usize) -> Step {
+    fn forget(&mut self, side: usize) -> Applied {
         let source = self.sites[1 - side].log.as_ref().map(|log| log.id);
         let site = &mut self.sites[side];
         let destination = site.log.as_ref().map(|log| log.id);
@@ -542,7 +550,7 @@ impl World {
         DONE
     }
 
-    fn follow_clients(&mut self, side: usize) -> Step {
+    fn follow_clients(&mut self, side: usize) -> Applied {
         require(self.is_all_old() && self.sites[side].stored.is_copying())?;
         require(self.sites[side].view.as_ref()?.record.is_none())?;
         let (source, copy) = self.copied_logs(side)?;
@@ -557,7 +565,7 @@ impl World {
         DONE
     }
 
-    fn accept_cluster(&mut self, side: usize) -> Step {
+    fn accept_cluster(&mut self, side: usize) -> Applied {
         let site = &mut self.sites[side];
         require(site.is_halted && !site.stored.is_unfinished())?;
         site.is_halted = false;
@@ -566,7 +574,7 @@ impl World {
         DONE
     }
 
-    fn move_clients(&mut self, side: usize, cause: Cause) -> Step {
+    fn move_clients(&mut self, side: usize, cause: Cause) -> Applied {
         require(self.sites[side].log.is_some())?;
         spend(&mut self.budget.commands)?;
 
@@ -594,14 +602,14 @@ impl World {
         let mut completed = self.clone();
         completed.restore(side);
         let site = &completed.sites[side];
-        match is_accepted && !site.is_fenced && !site.stored.is_unfinished() {
-            true => DONE,
-            false => Some(Err(FAILOVER_FAILS)),
+        if !is_accepted || site.is_fenced || site.stored.is_unfinished() {
+            return Some(Err(FAILOVER_FAILS));
         }
+        DONE
     }
 
     /// A switch needs both sites, and either equal logs or clients that are here already.
-    fn switch(&mut self, side: usize) -> Step {
+    fn switch(&mut self, side: usize) -> Applied {
         require(self.budget.commands > 0)?;
         self.read_pair(side)?;
         let records = |side: usize| self.sites[side].log.as_ref().map(|log| &log.records);
@@ -616,7 +624,7 @@ impl World {
         self.move_clients(side, Cause::Failover)
     }
 
-    fn write(&mut self, side: usize) -> Step {
+    fn write(&mut self, side: usize) -> Applied {
         let site = &mut self.sites[side];
         let is_writable = !site.stored.is_unfinished() || site.has_lost_configs;
         require(side == self.clients && is_writable)?;
@@ -625,7 +633,7 @@ impl World {
         DONE
     }
 
-    fn write_stray(&mut self, side: usize) -> Step {
+    fn write_stray(&mut self, side: usize) -> Applied {
         let site = &mut self.sites[side];
         require(side != self.clients && !site.is_fenced)?;
         spend(&mut self.budget.stray_writes)?;
@@ -634,7 +642,7 @@ impl World {
     }
 
     /// The last resort of the runbook, while no process runs at this site.
-    fn release_by_hand(&mut self, side: usize) -> Step {
+    fn release_by_hand(&mut self, side: usize) -> Applied {
         let site = &mut self.sites[side];
         require(site.stored.was_held())?;
         spend(&mut self.budget.releases)?;
@@ -647,7 +655,7 @@ impl World {
     }
 
     /// An administrator deletes the topic at both clusters, and creates it for the applications.
-    fn create_topic_again(&mut self, side: usize) -> Step {
+    fn create_topic_again(&mut self, side: usize) -> Applied {
         let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
         // After `start` or a release by hand, the commands for the old topic and for new topics can
         // name different clusters.
@@ -663,7 +671,7 @@ impl World {
     }
 
     /// The standby loses its disks and gets another cluster id.
-    fn rebuild(&mut self, side: usize) -> Step {
+    fn rebuild(&mut self, side: usize) -> Applied {
         require(side != self.clients)?;
         spend(&mut self.budget.rebuilds)?;
 

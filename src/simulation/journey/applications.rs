@@ -93,10 +93,10 @@ pub(super) fn numbers(log: &Log) -> Numbers {
 }
 
 fn log<'s>(state: &'s mut State, partition: &TopicPartition) -> &'s mut Log {
-    let found = state.partition(&partition.topic, partition.partition);
-    &mut found
-        .unwrap_or_else(|_| panic!("the active cluster has lost {partition}"))
-        .log
+    let Ok(stored) = state.partition(&partition.topic, partition.partition) else {
+        panic!("the active cluster has lost {partition}");
+    };
+    &mut stored.log
 }
 
 impl Applications {
@@ -171,12 +171,15 @@ impl Applications {
         self.cluster = cluster.clone();
         self.is_running = true;
         self.transactions.clear();
+
         let share = one_of(&[0, 30, 100]);
-        self.quiet = self
-            .partitions()
-            .into_iter()
-            .filter(|_| chance(share))
-            .collect();
+        self.quiet.clear();
+        for partition in self.partitions() {
+            if chance(share) {
+                self.quiet.insert(partition);
+            }
+        }
+
         cluster.change(|state| {
             for (name, topic) in &self.topics {
                 let mut own = topic.configs.clone();
@@ -189,6 +192,7 @@ impl Applications {
             }
             state.group(GROUPS[1]).is_streams = self.has_streams_group;
         });
+
         for partition in self.partitions() {
             for group in 0..GROUPS.len() {
                 self.position(group, &partition);
@@ -204,6 +208,7 @@ impl Applications {
                 self.end_transaction(producer, true);
             }
         }
+
         self.is_running = false;
         self.cluster.change(|state| {
             for group in GROUPS {
@@ -225,6 +230,7 @@ impl Applications {
             .collect();
         let partitions = 1 + below(2);
         info!(topic = %name, partitions, ?own, "the applications create a topic");
+
         let mut configs = self.cluster.state().defaults.clone();
         configs.extend(own.clone());
         self.cluster
@@ -250,9 +256,12 @@ impl Applications {
     /// A producer writes a batch, or ends its transaction.
     pub(super) fn write(&mut self) {
         let producer = chance(40).then(|| one_of(&TRANSACTIONAL));
-        if let Some(producer) = producer.filter(|_| chance(50)) {
+        if let Some(producer) = producer
+            && chance(50)
+        {
             return self.end_transaction(producer, chance(65));
         }
+
         let partition = one_of(&self.partitions());
         if self.is_fenced(&partition) {
             // A refused producer aborts its transaction, and its commit of offsets with it.
@@ -299,6 +308,7 @@ impl Applications {
     ) {
         let written = self.written + 1..=self.written + one_of(&[1, 1, 2, 4]);
         self.written = *written.end();
+
         let mut options = BatchOptions::plain(Codec::None);
         if let Some(producer_id) = producer {
             let transaction = self.transactions.entry(producer_id).or_default();
@@ -314,6 +324,7 @@ impl Applications {
         } else {
             self.acknowledged.extend(written.clone());
         }
+
         self.cluster.change(|state| {
             let records = (0..).zip(written.clone()).map(|(offset, number)| {
                 let mut value = Some(number.to_string().into());
@@ -330,6 +341,7 @@ impl Applications {
                 }
             });
             let records: Vec<Record> = records.collect();
+
             let log = log(state, partition);
             let base = log.end();
             if state.config(&partition.topic, "message.timestamp.type") == "LogAppendTime" {
@@ -350,6 +362,7 @@ impl Applications {
     ) -> Option<u64> {
         self.written += 1;
         let written = self.written;
+
         let mut options = BatchOptions {
             producer_id: FORGOTTEN,
             producer_epoch: ProducerEpoch(0),
@@ -359,6 +372,7 @@ impl Applications {
         if is_transactional {
             options.flags |= BatchHeader::TRANSACTIONAL;
         }
+
         cluster.change(|state| {
             let now = state.now_ms();
             let record = Record {
@@ -368,11 +382,11 @@ impl Applications {
                 value: Some(written.to_string().into()),
                 headers: Vec::new(),
             };
-            let found = state.partition(&partition.topic, partition.partition);
-            let log = &mut found.ok()?.log;
+            let stored = state.partition(&partition.topic, partition.partition);
+            let log = &mut stored.ok()?.log;
             log.append(&encode_batch(&[record], 0, &options).unwrap());
             if is_transactional {
-                log.end_transaction((FORGOTTEN, ProducerEpoch(0)), true, now)
+                log.end_transaction(FORGOTTEN, ProducerEpoch(0), true, now)
                     .unwrap();
             }
             Some(written)
@@ -384,11 +398,12 @@ impl Applications {
             return;
         };
         debug!(%producer, commits, "a transaction ends");
+
         self.cluster.change(|state| {
             let now = state.now_ms();
             for partition in &transaction.partitions {
                 let log = log(state, partition);
-                log.end_transaction((producer, ProducerEpoch(0)), commits, now)
+                log.end_transaction(producer, ProducerEpoch(0), commits, now)
                     .unwrap();
             }
         });
@@ -404,6 +419,7 @@ impl Applications {
         let mut state = self.cluster.state();
         let committed = state.group(name).offsets.get(partition);
         let committed = committed.map_or(-1, |commit| commit.offset);
+
         let log = log(&mut state, partition);
         assert!(
             committed <= log.end(),
@@ -411,6 +427,7 @@ impl Applications {
              which ends at {}",
             log.end()
         );
+
         let mut passed = log.committed();
         passed.retain(|record| record.offset < committed);
         for record in passed {
@@ -423,6 +440,7 @@ impl Applications {
                 record.offset
             );
         }
+
         if committed < log.start() {
             log.last_stable()
         } else {
@@ -469,11 +487,12 @@ impl Applications {
         let lag: i64 = self.topics[&partition.topic].configs["min.compaction.lag.ms"]
             .parse()
             .unwrap();
+
         let kept = log.committed();
         let mut young = before
             .iter()
-            .filter(|one| lag > 0 && one.timestamp > now_ms - lag);
-        let lost = young.find(|one| one.offset >= log.start() && !kept.contains(one));
+            .filter(|record| lag > 0 && record.timestamp > now_ms - lag);
+        let lost = young.find(|record| record.offset >= log.start() && !kept.contains(record));
         assert_eq!(
             lost, None,
             "the cleaner removes a guaranteed version of {partition}"
@@ -520,14 +539,17 @@ impl Applications {
         if self.is_fenced(partition) {
             return;
         }
+
         debug!(group = GROUPS[group], %partition, offset, "a group commits");
         self.last_commits
             .insert((GROUPS[group], partition.clone()), offset);
+
         let mut state = self.cluster.state();
         let log = log(&mut state, partition);
         let mut passed = log.committed();
         passed.retain(|record| record.offset < offset);
         self.read[group].extend(passed.iter().filter_map(number));
+
         let commit = Commit {
             offset,
             metadata: String::new(),

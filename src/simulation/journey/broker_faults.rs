@@ -13,17 +13,18 @@ use crate::kafka::{Kafka, State};
 
 /// Never ends.
 pub(super) async fn cause(world: &World) {
-    let large = world
+    let with_several_brokers = world
         .clusters
         .iter()
-        .filter(|one| one.bootstrap_servers().len() > 1);
-    join_all(large.map(|cluster| disturb(world, cluster))).await;
+        .filter(|cluster| cluster.bootstrap_servers().len() > 1);
+    join_all(with_several_brokers.map(|cluster| disturb(world, cluster))).await;
     std::future::pending().await
 }
 
 async fn disturb(world: &World, cluster: &Kafka) {
     let name = cluster.state().name;
     let is_allowed = || world.events.get() >= Events::Kills;
+
     loop {
         let has_guest = |state: &mut State| state.has_guest_replica().then_some(());
         let in_takeover = cluster
@@ -31,6 +32,7 @@ async fn disturb(world: &World, cluster: &Kafka) {
             .await
             .is_some();
         sleep(millis_below(one_of(&[30, 150, 600]))).await;
+
         if !is_allowed() || chance(50) {
             sleep(Duration::from_secs(3)).await;
         } else if chance(30) {
@@ -47,10 +49,12 @@ async fn disturb(world: &World, cluster: &Kafka) {
                 "a broker goes down"
             );
             cluster.change(|state| state.stop_broker(broker));
+
             let begun = Instant::now();
             while is_allowed() && begun.elapsed() < downtime {
                 sleep(Duration::from_millis(100)).await;
             }
+
             info!(cluster = name, broker, "the broker is back");
             cluster.change(State::start_brokers);
         }

@@ -49,6 +49,7 @@ impl Watch {
         let Some(topic) = state.topics.get(STATE_TOPIC) else {
             return;
         };
+
         for (index, partition) in topic.partitions.iter().enumerate() {
             let end = partition.log.end();
             let from = self.positions.insert(index, end).unwrap_or(0);
@@ -87,10 +88,12 @@ impl Watch {
             let Ok(partition) = state.partition(&name.topic, name.partition) else {
                 continue;
             };
+
             let seen = (value.state, stage, partition.log.end());
             if self.checked.insert(key.clone(), seen) == Some(seen) {
                 continue;
             }
+
             match value.state {
                 // It is shown as LOG_TRUNCATION.
                 PartitionState::Mirroring if stage == FillStage::Prefix => continue,
@@ -103,6 +106,7 @@ impl Watch {
                 ),
                 _ => continue,
             }
+
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
             // A disturbed stop before the first MIRRORING can leave the empty records of the
             // prefix, as `docs/reference/mirroring.md` says.

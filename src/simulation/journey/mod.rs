@@ -29,7 +29,6 @@ mod applications;
 mod broker_faults;
 mod deployment;
 mod fillers;
-
 mod promises;
 mod runbook;
 mod story;
@@ -112,6 +111,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let travelling = Box::pin(async {
         let _recording = story.record();
         simulated::start();
+
         // One more branch below would change the order of the polls, and with it the story of each
         // seed.
         if kind == Kind::OldSources {
@@ -120,6 +120,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         if kind == Kind::OneWay {
             return Box::pin(copy_one_way(story.clone())).await;
         }
+
         let world = World::new(story.clone(), kind != Kind::WaysBack);
         tokio::select! {
             () = world.go_on() => {}
@@ -131,16 +132,18 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         }
         Ways::new()
     });
+
     let result = seeds::run(seed, travelling);
     (story.since(0), result)
 }
 
 /// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer,
-/// they must take all of the `wanted` ways.
-fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
+/// they must take all of the `required` ways.
+fn assert_all_pass(kind: Kind, count: u64, required: &[(Phase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(Ways::new());
     let has_hit_takeover = AtomicBool::new(![Kind::WaysBack, Kind::OldSources].contains(&kind));
+
     seeds::assert_all_pass(seeds.clone(), |seed| {
         let (story, result) = journey(kind, seed);
         println!(
@@ -150,18 +153,24 @@ fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
         if seeds.end == seeds.start + 1 {
             println!("{story}");
         }
+
         has_hit_takeover.fetch_or(
             story.contains("in_takeover=true downtime"),
             Ordering::Relaxed,
         );
         result.map(|ways| taken.lock().unwrap().extend(ways))
     });
+
     assert!(
         has_hit_takeover.into_inner() || seeds.end - seeds.start < count,
         "no broker has gone down during a takeover"
     );
+
     let taken = taken.into_inner().unwrap();
-    let missing: Vec<_> = wanted.iter().filter(|way| !taken.contains(*way)).collect();
+    let missing: Vec<_> = required
+        .iter()
+        .filter(|way| !taken.contains(*way))
+        .collect();
     assert!(
         missing.is_empty() || seeds.end - seeds.start < count,
         "no journey has taken these ways: {missing:?}"

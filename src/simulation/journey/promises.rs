@@ -25,9 +25,9 @@ impl Pair<'_> {
         let records = |cluster: &Kafka| -> Numbers {
             let mut state = cluster.state();
             let partitions = self.applications.partitions().into_iter();
-            let logs = partitions.filter_map(|one| {
+            let logs = partitions.filter_map(|name| {
                 Some(numbers(
-                    &state.partition(&one.topic, one.partition).ok()?.log,
+                    &state.partition(&name.topic, name.partition).ok()?.log,
                 ))
             });
             logs.flatten().collect()
@@ -38,7 +38,7 @@ impl Pair<'_> {
     /// The last stable offsets of the source.
     pub(super) fn source_ends(&self) -> Vec<(TopicPartition, i64)> {
         let logs = self.source_logs().into_iter();
-        logs.map(|(one, log)| (one, log.end)).collect()
+        logs.map(|(name, log)| (name, log.end)).collect()
     }
 
     /// The decided offsets of each log of the source.
@@ -48,9 +48,9 @@ impl Pair<'_> {
             .applications
             .partitions()
             .into_iter()
-            .filter_map(|one| {
-                let log = &source.partition(&one.topic, one.partition).ok()?.log;
-                Some((one, log.start()..log.last_stable()))
+            .filter_map(|name| {
+                let log = &source.partition(&name.topic, name.partition).ok()?.log;
+                Some((name, log.start()..log.last_stable()))
             });
         logs.collect()
     }
@@ -65,21 +65,18 @@ impl Pair<'_> {
     ) -> BTreeSet<Arc<str>> {
         let mut source = self.source.state();
         let mut topics = BTreeSet::new();
-        for (one, Range { start, end }) in logs {
-            let Ok(found) = source.partition(&one.topic, one.partition) else {
+        for (name, Range { start, end }) in logs {
+            let Ok(stored) = source.partition(&name.topic, name.partition) else {
                 continue;
             };
-            let configs = &self.applications.topics()[&one.topic].configs;
-            let is_hidden = found
-                .log
-                .committed()
-                .iter()
-                .all(|record| record.offset != *end);
-            if found.log.start() > *start
-                || found.log.end() > *end
-                    && (is_hidden || configs["cleanup.policy"].contains("compact"))
-            {
-                topics.insert(Arc::clone(&one.topic));
+
+            let configs = &self.applications.topics()[&name.topic].configs;
+            let committed = stored.log.committed();
+            let is_hidden = committed.iter().all(|record| record.offset != *end);
+            let is_compacted = configs["cleanup.policy"].contains("compact");
+            let has_grown = stored.log.end() > *end;
+            if stored.log.start() > *start || (has_grown && (is_hidden || is_compacted)) {
+                topics.insert(Arc::clone(&name.topic));
             }
         }
         topics
@@ -91,11 +88,11 @@ impl Pair<'_> {
     pub(super) fn lacks_offsets(&self) -> bool {
         let ends = self.source_ends();
         let mut copy = self.copy.state();
-        ends.iter().any(|(one, end)| {
-            let found = copy.partition(&one.topic, one.partition);
-            let copied = found.map_or(0, |found| {
-                let last = found.log.committed().pop();
-                let log_end = found.log.end();
+        ends.iter().any(|(name, end)| {
+            let stored = copy.partition(&name.topic, name.partition);
+            let copied = stored.map_or(0, |stored| {
+                let last = stored.log.committed().pop();
+                let log_end = stored.log.end();
                 log_end - i64::from(last.is_none_or(|last| last.offset + 1 < log_end))
             });
             *end > copied.max(0)
@@ -104,10 +101,10 @@ impl Pair<'_> {
 
     pub(super) fn has_reached(&self, ends: &[(TopicPartition, i64)]) -> Result<(), String> {
         let mut copy = self.copy.state();
-        let mut is_behind = |(one, end): &&(TopicPartition, i64)| {
+        let mut is_behind = |(name, end): &&(TopicPartition, i64)| {
             !copy
-                .partition(&one.topic, one.partition)
-                .is_ok_and(|found| found.log.end() >= *end)
+                .partition(&name.topic, name.partition)
+                .is_ok_and(|stored| stored.log.end() >= *end)
         };
         match ends.iter().find(&mut is_behind) {
             Some((partition, end)) => Err(format!(
@@ -123,8 +120,8 @@ impl Pair<'_> {
         for partition in self.applications.partitions() {
             let [source, copy] = [&self.source, &self.copy].map(|cluster| {
                 let mut state = cluster.state();
-                let found = state.partition(&partition.topic, partition.partition);
-                found.ok().map(|found| found.log.end())
+                let stored = state.partition(&partition.topic, partition.partition);
+                stored.ok().map(|stored| stored.log.end())
             });
             if copy < source || (is_clean && copy != source) {
                 return Err(format!(
@@ -141,6 +138,7 @@ impl Pair<'_> {
         if self.copy.state().has_guest_replica() {
             return Err("a partition has a replica on truemirror".to_owned());
         }
+
         let mut source = self.source.state();
         let mut copy = self.copy.state();
         for partition in self.applications.partitions() {
@@ -151,12 +149,14 @@ impl Pair<'_> {
             else {
                 return Err(format!("a partition is missing: {partition}"));
             };
+
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
-            equal(&source.log, &copy.log, is_compacted)
+            compare_logs(&source.log, &copy.log, is_compacted)
                 .and_then(|()| finds_times(&copy.log))
                 .map_err(|fault| format!("the copy differs: {partition} {fault}"))?;
         }
+
         drop((source, copy));
         match self.missing() {
             missing if missing.is_empty() => Ok(()),
@@ -169,6 +169,7 @@ impl Pair<'_> {
         let needed = self.applications.needed();
         let mut source = self.source.state();
         let mut copy = self.copy.state();
+
         for partition in self.applications.partitions() {
             let topic = &partition.topic;
             let index = partition.partition;
@@ -177,22 +178,25 @@ impl Pair<'_> {
             else {
                 continue;
             };
+
             let originals = source.log.committed();
             let mut copied = copy.log.committed();
-            copied.retain(|one| number(one).is_some() && one.offset >= source.log.start());
+            copied.retain(|record| number(record).is_some() && record.offset >= source.log.start());
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
-            let is_right = |one: &Record| {
-                let original = originals.iter().find(|other| other.offset == one.offset);
-                original.map_or(is_compacted, |original| original == one)
+
+            let is_right = |record: &Record| {
+                let original = originals.iter().find(|other| other.offset == record.offset);
+                original.map_or(is_compacted, |original| original == record)
             };
             let last = copied.last().map_or(-1, |last| last.offset);
-            let is_skipped = |one: &&Record| {
-                one.offset < last
-                    && number(one).is_some_and(|number| needed.contains(&number))
-                    && !copied.contains(one)
+            let is_skipped = |record: &&Record| {
+                record.offset < last
+                    && number(record).is_some_and(|number| needed.contains(&number))
+                    && !copied.contains(record)
             };
-            let wrong = copied.iter().find(|one| !is_right(one));
+
+            let wrong = copied.iter().find(|record| !is_right(record));
             if let Some(record) = wrong.or_else(|| originals.iter().find(is_skipped)) {
                 return Err(format!("the copy differs: {partition} at {record:?}"));
             }
@@ -209,28 +213,31 @@ impl Pair<'_> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
         for ((group, partition), &committed) in commits {
-            let found = copy.partition(&partition.topic, partition.partition);
-            let (start, expired) =
-                found.map_or((0, 0), |found| (found.log.start(), found.log.expired_end));
+            let stored = copy.partition(&partition.topic, partition.partition);
+            let (start, expired) = stored.map_or((0, 0), |stored| {
+                (stored.log.start(), stored.log.expired_end)
+            });
             let arrived = copy
                 .group(group)
                 .offsets
                 .get(partition)
-                .map(|one| one.offset);
+                .map(|commit| commit.offset);
+
             let is_right = |offset: i64| {
                 offset == committed || offset.max(expired.min(start)) == committed.max(start)
             };
             if arrived.is_some_and(is_right) {
                 continue;
             }
+
             // Two unrelated logs count as equal if the source's cleaner has removed all their
             // common offsets. A first copy lowers no commit of another client, and the group passes
             // no record of the source.
             let configs = &self.applications.topics()[&partition.topic].configs;
-            let found = source.partition(&partition.topic, partition.partition);
-            let first = found
+            let stored = source.partition(&partition.topic, partition.partition);
+            let first = stored
                 .ok()
-                .and_then(|found| Some(found.log.committed().first()?.offset));
+                .and_then(|stored| Some(stored.log.committed().first()?.offset));
             let is_ahead_in_hole = configs["cleanup.policy"].contains("compact")
                 && arrived > Some(committed)
                 && arrived <= first;
@@ -249,19 +256,22 @@ impl Pair<'_> {
     pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
+
         for (index, group) in GROUPS.into_iter().enumerate() {
             let commits = copy.group(group).offsets.clone();
             for partition in source.group(group).offsets.keys() {
-                let Ok(found) = copy.partition(&partition.topic, partition.partition) else {
+                let Ok(stored) = copy.partition(&partition.topic, partition.partition) else {
                     continue;
                 };
-                let log = &found.log;
-                let commit = commits.get(partition).map(|one| one.offset);
+
+                let log = &stored.log;
+                let commit = commits.get(partition).map(|commit| commit.offset);
                 let is_valid = match commit {
                     // The retention of the stopped topic can overtake a group, as at the source.
                     Some(offset) => offset.max(log.expired_end) >= log.start(),
                     None => is_warned && commits.keys().all(|other| other.topic != partition.topic),
                 };
+
                 if !is_valid && let Some(record) = self.applications.first_unread(index, log) {
                     return Err(format!(
                         "a group skips to the end: {group} has {commit:?} in {partition}, which \
@@ -281,15 +291,12 @@ impl Pair<'_> {
         let topics = self.applications.topics().iter();
         for (name, topic) in topics.filter(|(name, _)| copy.topics.contains_key(*name)) {
             // truemirror does not copy the settings of tiered storage.
-            for (key, value) in topic
-                .configs
-                .iter()
-                .filter(|(key, _)| !key.starts_with("remote."))
-            {
-                let found = copy.config(name, key);
-                if found != value {
+            let configs = topic.configs.iter();
+            for (key, value) in configs.filter(|(key, _)| !key.starts_with("remote.")) {
+                let actual = copy.config(name, key);
+                if actual != value {
                     return Err(format!(
-                        "a stopped topic has other configs: {name} has {key}={found}, not {value}"
+                        "a stopped topic has other configs: {name} has {key}={actual}, not {value}"
                     ));
                 }
             }
@@ -298,7 +305,7 @@ impl Pair<'_> {
     }
 }
 
-fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
+fn compare_logs(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
     if copy.start() < source.start() {
         return Err(format!(
             "starts at {}, and at the source at {}",
@@ -306,6 +313,7 @@ fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
             source.start()
         ));
     }
+
     let shown = |log: &Log| {
         let mut records = log.committed();
         records.retain(|record| record.offset >= copy.start());
@@ -313,36 +321,38 @@ fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
         if is_compacted {
             let last: BTreeMap<_, _> = records
                 .into_iter()
-                .map(|one| (one.key.clone(), one))
+                .map(|record| (record.key.clone(), record))
                 .collect();
             records = last.into_values().collect();
         }
         records
     };
+
     let source = shown(source);
     let copy = shown(copy);
     let brief = |records: &[Record]| {
         records
             .iter()
-            .map(|one| (one.offset, number(one)))
+            .map(|record| (record.offset, number(record)))
             .collect::<Vec<_>>()
     };
-    match source == copy {
-        true => Ok(()),
-        false => Err(format!(
-            "has {:?}, and at the source {:?}",
-            brief(&copy),
-            brief(&source)
-        )),
+
+    if source == copy {
+        return Ok(());
     }
+    Err(format!(
+        "has {:?}, and at the source {:?}",
+        brief(&copy),
+        brief(&source)
+    ))
 }
 
 /// An application that looks up the time of a record does not pass this record.
 fn finds_times(copy: &Log) -> Result<(), String> {
-    for Record {
-        offset, timestamp, ..
-    } in copy.committed()
-    {
+    for record in copy.committed() {
+        let Record {
+            offset, timestamp, ..
+        } = record;
         // Brokers give control records the time of the copy, and their cleaners leave the time in
         // an empty batch. `verify` names a look-up that fails for this reason.
         let is_of_broker = copy
@@ -352,9 +362,13 @@ fn finds_times(copy: &Log) -> Result<(), String> {
         let is_of_producer = copy.batch_at(timestamp).is_some_and(|first| {
             first.base_offset < copy.start() && first.codec() != Ok(Codec::Zstd)
         });
-        let found = copy.record_at(timestamp).map(|record| record.offset);
-        if !is_of_broker && !is_of_producer && found.is_none_or(|found| found > offset) {
-            return Err(format!("gives {found:?} for the time of offset {offset}"));
+
+        let looked_up = copy.record_at(timestamp).map(|record| record.offset);
+        if !is_of_broker && !is_of_producer && looked_up.is_none_or(|looked_up| looked_up > offset)
+        {
+            return Err(format!(
+                "gives {looked_up:?} for the time of offset {offset}"
+            ));
         }
     }
     Ok(())

@@ -1,9 +1,7 @@
 //! The events of a journey and the logs of its processes, as one text.
 
 use std::fmt;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;

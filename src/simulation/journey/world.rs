@@ -33,6 +33,14 @@ pub(super) enum Events {
     All,
 }
 
+/// A record that a source has lost while a copy had it.
+#[derive(Debug)]
+struct DroppedRecord {
+    partition: TopicPartition,
+    offset: i64,
+    number: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) clusters: Vec<Kafka>,
@@ -45,21 +53,23 @@ pub(super) struct World {
     /// The applications may add topics and partitions.
     pub(super) may_grow: Cell<bool>,
     pub(super) story: Story,
-    /// Of 100 events.
+    /// The percentage of events that kill a process.
     kills: usize,
+    /// The percentage of events that remove records.
     removals: usize,
-    /// Records that a source has lost while a copy had them, with their places.
-    dropped: RefCell<Vec<(TopicPartition, i64, u64)>>,
+    dropped: RefCell<Vec<DroppedRecord>>,
 }
 
 impl World {
     /// With `has_pair` there are two clusters, and their mirrors are a pair.
     pub(super) fn new(story: Story, has_pair: bool) -> Self {
-        let names = &["a", "b", "c"][..if !has_pair && chance(20) { 3 } else { 2 }];
+        let has_third_cluster = !has_pair && chance(20);
+        let names = &["a", "b", "c"][..if has_third_cluster { 3 } else { 2 }];
         let clusters: Vec<Kafka> = (9_092..)
             .zip(names)
             .map(|(port, name)| Kafka::new(name, port, one_of(&BROKERS)))
             .collect();
+
         let clock_behind_ms = if chance(5) { 7_200_000 } else { 0 };
         let failing = if chance(20) { 0.5 } else { 0.0 };
         let has_authorizer = has_pair && chance(85);
@@ -77,6 +87,7 @@ impl World {
                     .insert("retention.ms".into(), "86400000".into());
             }
         }
+
         let mut settings = Settings {
             include: "t.*",
             on_divergence: one_of(&[
@@ -85,12 +96,14 @@ impl World {
             rescue: chance(90),
             has_pair,
         };
+
         let ring = clusters.iter().zip(clusters.iter().cycle().skip(1));
         let mirrors = ring
             .zip((7_000..).step_by(10))
             .map(|((source, destination), port)| {
                 RefCell::new(Deployment::new(source, destination, settings, port))
             });
+
         let neighbour = (!has_pair && chance(5)).then(|| {
             clusters[0].state().create_topic("u0", 2, Configs::new());
             let settings = Settings {
@@ -107,6 +120,7 @@ impl World {
             neighbour.is_installed = true;
             RefCell::new(neighbour)
         });
+
         let world = Self {
             neighbour,
             mirrors: mirrors.collect(),
@@ -120,6 +134,7 @@ impl World {
             removals: one_of(&[0, 4, 12]),
             dropped: RefCell::default(),
         };
+
         // A mirror reads the history of its two clusters only. If records have passed a third
         // cluster, and retention has made the logs begin at different offsets, nothing proves that
         // the logs belong together. The runbook asks for a policy that repairs such a topic.
@@ -129,6 +144,7 @@ impl World {
                 mirror.borrow_mut().configure(|own| *own = settings);
             }
         }
+
         info!(
             clusters = names.len(),
             ?settings,
@@ -147,6 +163,7 @@ impl World {
             Kafka::new("a", 9_092, one_of(&BROKERS)),
             Kafka::new("b", 9_093, one_of(&BROKERS)),
         ];
+
         let failing = if chance(20) { 0.5 } else { 0.0 };
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
@@ -154,6 +171,7 @@ impl World {
             state.faults.closed = failing;
             state.faults.lost = failing;
         }
+
         let settings = Settings {
             include: "t.*",
             on_divergence: "fail",
@@ -165,6 +183,7 @@ impl World {
             mirror.fill_method = Some(method);
             RefCell::new(mirror)
         });
+
         let kills = one_of(&[0, 1, 3]);
         let removals = one_of(&[0, 0, 4]);
         info!(
@@ -209,10 +228,12 @@ impl World {
                 mirror.borrow_mut().supervise();
             }
             sleep(millis_below(300)).await;
+
             for cluster in &self.clusters {
                 let topic = cluster.state().copied_into_use.clone();
                 assert_eq!(topic, None, "a mirror copies into the active cluster");
             }
+
             let events = self.events.get();
             if events >= Events::Kills && chance(self.kills) {
                 self.kill_in_the_middle().await;
@@ -251,8 +272,8 @@ impl World {
     ) {
         let removed = cluster.change(|state| {
             let now_ms = state.now_ms();
-            let found = state.partition(&partition.topic, partition.partition);
-            let log = &mut found.unwrap().log;
+            let stored = state.partition(&partition.topic, partition.partition);
+            let log = &mut stored.unwrap().log;
             let before = numbers(log);
             let records = log.committed();
             shrink(log);
@@ -288,6 +309,7 @@ impl World {
         destination
             .wait_for(Duration::from_secs(1), is_reached)
             .await;
+
         if self.events.get() >= Events::Kills {
             mirror
                 .borrow_mut()
@@ -299,60 +321,85 @@ impl World {
     /// configs in force allow it.
     fn remove_records(&self) {
         let partition = one_of(&self.applications.borrow().partitions());
-        let copies: Vec<Vec<Record>> = (self.clusters.iter())
+        let copies: Vec<Vec<Record>> = self
+            .clusters
+            .iter()
             .filter_map(|cluster| {
                 let mut state = cluster.state();
-                let found = state.partition(&partition.topic, partition.partition);
-                Some(found.ok()?.log.committed())
+                let stored = state.partition(&partition.topic, partition.partition);
+                Some(stored.ok()?.log.committed())
             })
             .collect();
+
         let cluster = one_of(&self.clusters);
-        let read = chance(40)
-            .then(|| {
-                self.applications
-                    .borrow_mut()
-                    .read_to_delete(&cluster, &partition)
-            })
-            .flatten();
-        let removed = cluster.change(|state| {
-            let name = state.name;
-            let topic = &*partition.topic;
-            state.partition(topic, partition.partition).ok()?;
-            let policy = state.config(topic, "cleanup.policy");
-            let deletes = policy.contains("delete") && (read.is_some() || state.config(topic, "retention.ms") != "-1");
-            let young = state.young(topic);
-            let now_ms = state.now_ms();
-            let compacts = policy.contains("compact") && (!deletes || chance(70));
-            if compacts && !state.may_compact(topic, partition.partition) {
-                return None;
-            }
-            let log = &mut state.partition(topic, partition.partition).ok()?.log;
-            let mut before = numbers(log);
-            let stable = log.last_stable();
-            let end = one_of(&[stable, offset_between(log.start(), stable)]);
-            if compacts {
-                let end = end.min(log.end_before(young));
-                let records = log.committed();
-                info!(cluster = name, %partition, end, "the cleaner works");
-                log.compact(end);
-                self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
-                for copy in &copies {
-                    before.extend(seemingly_cleaned(copy, log, end));
-                }
-            } else if deletes {
-                let end = read.map_or(end, |read| read.min(stable));
-                info!(cluster = name, %partition, end, by_applications = read.is_some(), "records are deleted");
-                log.expire(end);
-            }
-            let dropped = self.dropped.borrow();
-            let dropped = dropped
-                .iter()
-                .filter(|(at, offset, _)| *at == partition && *offset < log.start());
-            Some(&(&before - &numbers(log)) | &dropped.map(|(.., number)| *number).collect())
-        });
+        let read_end = if chance(40) {
+            self.applications
+                .borrow_mut()
+                .read_to_delete(&cluster, &partition)
+        } else {
+            None
+        };
+
+        let removed =
+            cluster.change(|state| self.remove_from(state, &partition, read_end, &copies));
         self.applications
             .borrow_mut()
             .expire(removed.into_iter().flatten());
+    }
+
+    /// Compacts one log, or deletes its first records, and returns the records that are gone. With
+    /// `read_end`, the applications delete what they have read. `copies` are the records of the
+    /// partition at all clusters.
+    fn remove_from(
+        &self,
+        state: &mut State,
+        partition: &TopicPartition,
+        read_end: Option<i64>,
+        copies: &[Vec<Record>],
+    ) -> Option<Numbers> {
+        let name = state.name;
+        let topic = &*partition.topic;
+        state.partition(topic, partition.partition).ok()?;
+
+        let policy = state.config(topic, "cleanup.policy");
+        let deletes = policy.contains("delete")
+            && (read_end.is_some() || state.config(topic, "retention.ms") != "-1");
+        let young = state.young(topic);
+        let now_ms = state.now_ms();
+        let compacts = policy.contains("compact") && (!deletes || chance(70));
+        if compacts && !state.may_compact(topic, partition.partition) {
+            return None;
+        }
+
+        let log = &mut state.partition(topic, partition.partition).ok()?.log;
+        let mut before = numbers(log);
+        let stable = log.last_stable();
+        let end = one_of(&[stable, offset_between(log.start(), stable)]);
+        if compacts {
+            let end = end.min(log.end_before(young));
+            let records = log.committed();
+            info!(cluster = name, %partition, end, "the cleaner works");
+            log.compact(end);
+            self.applications
+                .borrow()
+                .assert_cleanable(partition, &records, log, now_ms);
+            for copy in copies {
+                before.extend(seemingly_cleaned(copy, log, end));
+            }
+        } else if deletes {
+            let end = read_end.map_or(end, |read_end| read_end.min(stable));
+            let by_applications = read_end.is_some();
+            info!(cluster = name, %partition, end, by_applications, "records are deleted");
+            log.expire(end);
+        }
+
+        let mut removed = &before - &numbers(log);
+        for record in self.dropped.borrow().iter() {
+            if record.partition == *partition && record.offset < log.start() {
+                removed.insert(record.number);
+            }
+        }
+        Some(removed)
     }
 
     /// The committed records of all topics of all clusters.
@@ -378,11 +425,13 @@ impl World {
         if !state.topics.contains_key(&name) || state.config(&name, "cleanup.policy") != "delete" {
             return false;
         }
+
         info!(cluster = state.name, topic = %name, "a topic is uploaded");
         let topic = state.topics.get_mut(&name).unwrap();
         topic
             .configs
             .insert("remote.storage.enable".into(), "true".into());
+
         for partition in &mut topic.partitions {
             partition.log.uploaded_end = partition.log.last_stable();
         }
@@ -402,53 +451,61 @@ impl World {
     /// epoch, and go back.
     pub(super) fn lose_tail(&self, cluster: &Kafka) {
         let partition = one_of(&self.applications.borrow().partitions());
+
         let others = self
             .clusters
             .iter()
             .filter(|other| other.address() != cluster.address());
         let ends = others.map(|other| {
             let mut state = other.state();
-            let found = state.partition(&partition.topic, partition.partition);
-            found.map_or(0, |found| found.log.end())
+            let stored = state.partition(&partition.topic, partition.partition);
+            stored.map_or(0, |stored| stored.log.end())
         });
         let copied_end = ends.min().unwrap_or(0);
+
         self.damage(cluster, |state| {
             let name = state.name;
-            let Ok(found) = state.partition(&partition.topic, partition.partition) else {
+            let Ok(stored) = state.partition(&partition.topic, partition.partition) else {
                 return;
             };
-            found.log.uploaded_end = 0;
-            let before = found.log.committed();
-            let start = found.log.start();
-            let end = found.log.end();
-            found.lose_tail(one_of(&[
+
+            stored.log.uploaded_end = 0;
+            let before = stored.log.committed();
+            let start = stored.log.start();
+            let end = stored.log.end();
+            stored.lose_tail(one_of(&[
                 start,
                 offset_between(start, end),
                 (end - 3).max(start),
             ]));
+
             // A limit in docs/internals/design.md: a fetch does not show that a copied transaction
             // has lost its commit marker behind the end of the copy. So the records of this
             // transaction go too.
-            while copied_end <= found.log.end()
-                && let Some(offset) = first_undone(&before, &found.log)
+            while copied_end <= stored.log.end()
+                && let Some(offset) = first_undone(&before, &stored.log)
             {
-                found.lose_tail(offset);
+                stored.lose_tail(offset);
             }
-            let end = found.log.end();
+
+            let end = stored.log.end();
             info!(cluster = name, %partition, end, "a log loses its tail");
             abort_open_transactions(state);
-            let left = numbers(
-                &state
-                    .partition(&partition.topic, partition.partition)
-                    .unwrap()
-                    .log,
-            );
-            let numbered = before
-                .iter()
-                .filter_map(|record| Some((partition.clone(), record.offset, number(record)?)));
-            self.dropped
-                .borrow_mut()
-                .extend(numbered.filter(|(.., number)| !left.contains(number)));
+
+            let stored = state.partition(&partition.topic, partition.partition);
+            let kept = numbers(&stored.unwrap().log);
+            for record in &before {
+                if let Some(number) = number(record)
+                    && !kept.contains(&number)
+                {
+                    self.dropped.borrow_mut().push(DroppedRecord {
+                        partition: partition.clone(),
+                        offset: record.offset,
+                        number,
+                    });
+                }
+            }
+
             for group in state.groups.values_mut() {
                 if let Some(commit) = group.offsets.get_mut(&partition) {
                     commit.offset = commit.offset.min(end);
@@ -477,14 +534,19 @@ impl World {
 /// `end`. No comparison can tell them from records that the cleaner has removed.
 fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
     let kept = log.committed();
-    let kept: BTreeMap<_, _> = kept.iter().map(|one| (one.offset, number(one))).collect();
-    let own = copy
+    let kept: BTreeMap<_, _> = kept
         .iter()
-        .filter(|one| one.offset >= log.start() && kept.get(&one.offset) != Some(&number(one)));
-    let is_in_hole = |one: &Record| one.offset < end && !kept.contains_key(&one.offset);
-    match own.clone().all(is_in_hole) {
-        true => own.filter_map(number).collect(),
-        false => Numbers::new(),
+        .map(|record| (record.offset, number(record)))
+        .collect();
+    let own = copy.iter().filter(|record| {
+        record.offset >= log.start() && kept.get(&record.offset) != Some(&number(record))
+    });
+
+    let is_in_hole = |record: &Record| record.offset < end && !kept.contains_key(&record.offset);
+    if own.clone().all(is_in_hole) {
+        own.filter_map(number).collect()
+    } else {
+        Numbers::new()
     }
 }
 
@@ -494,27 +556,27 @@ fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
     let kept = numbers(log);
     let mut left = before
         .iter()
-        .filter(|one| (log.start()..log.end()).contains(&one.offset));
-    let undone = left.find(|one| number(one).is_some_and(|number| !kept.contains(&number)));
-    undone.map(|one| one.offset)
+        .filter(|record| (log.start()..log.end()).contains(&record.offset));
+    let undone = left.find(|record| number(record).is_some_and(|number| !kept.contains(&number)));
+    undone.map(|record| record.offset)
 }
 
 /// The transaction coordinator aborts the transactions of producers that are gone.
 pub(super) fn abort_open_transactions(state: &mut State) {
     let now = state.now_ms();
-    for partition in state
+    let partitions = state
         .topics
         .values_mut()
-        .flat_map(|topic| &mut topic.partitions)
-    {
+        .flat_map(|topic| &mut topic.partitions);
+    for partition in partitions {
         let producers = partition.log.producers().iter();
-        let open: Vec<_> = producers
+        let in_transaction: Vec<_> = producers
             .filter_map(|(id, known)| known.open_from.map(|_| *id))
             .collect();
-        for producer in open {
+        for producer in in_transaction {
             partition
                 .log
-                .end_transaction((producer, ProducerEpoch(0)), false, now)
+                .end_transaction(producer, ProducerEpoch(0), false, now)
                 .unwrap();
         }
     }

@@ -40,9 +40,11 @@ fn rule(new: &AclCreation) -> AclRule {
 }
 
 fn is_selected(rule: &AclRule, filter: &DeleteAclsFilter) -> bool {
-    let number = |wanted: i8, own: i8| wanted == ANY || wanted == own;
-    let name = |wanted: &Option<StrBytes>, own: &str| {
-        wanted.as_ref().is_none_or(|wanted| wanted.as_str() == own)
+    let number = |in_filter: i8, in_rule: i8| in_filter == ANY || in_filter == in_rule;
+    let name = |in_filter: &Option<StrBytes>, in_rule: &str| {
+        in_filter
+            .as_ref()
+            .is_none_or(|in_filter| in_filter.as_str() == in_rule)
     };
     number(filter.resource_type_filter, rule.resource_type.number())
         && name(&filter.resource_name_filter, &rule.resource_name)
@@ -65,6 +67,7 @@ impl State {
             operation: Operation::All,
             permission: Permission::Allow,
         };
+
         self.has_authorizer = true;
         self.acls.extend([
             allow(
@@ -92,9 +95,10 @@ impl State {
     }
 
     fn acl_error_code(&self) -> i16 {
-        match self.has_authorizer {
-            true => ErrorCode::NONE.0,
-            false => ErrorCode::SECURITY_DISABLED.0,
+        if self.has_authorizer {
+            ErrorCode::NONE.0
+        } else {
+            ErrorCode::SECURITY_DISABLED.0
         }
     }
 
@@ -107,6 +111,7 @@ impl State {
             .with_host_filter(request.host_filter)
             .with_operation(request.operation)
             .with_permission_type(request.permission_type);
+
         let selected = self.acls.iter().filter(|rule| is_selected(rule, &filter));
         let resources = selected.map(|rule| {
             let acl = AclDescription::default()
@@ -120,6 +125,7 @@ impl State {
                 .with_pattern_type(rule.pattern_type.number())
                 .with_acls(vec![acl])
         });
+
         DescribeAclsResponse::default()
             .with_error_code(self.acl_error_code())
             .with_resources(resources.collect())
@@ -131,6 +137,7 @@ impl State {
                 info!(cluster = self.name, %rule, "an ACL is created");
             }
         }
+
         let result = AclCreationResult::default().with_error_code(self.acl_error_code());
         CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
     }
@@ -145,6 +152,7 @@ impl State {
             }
             !is_deleted
         });
+
         let result = DeleteAclsFilterResult::default().with_error_code(self.acl_error_code());
         DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
     }

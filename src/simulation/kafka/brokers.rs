@@ -75,7 +75,7 @@ impl State {
 
     fn has_unreplicated(&mut self) -> bool {
         self.partitions()
-            .any(|one| one.log.high_watermark() < one.log.end())
+            .any(|partition| partition.log.high_watermark() < partition.log.end())
     }
 }
 
@@ -96,16 +96,18 @@ impl Kafka {
     /// From now on, the followers of the present partitions catch up a moment after each append.
     /// Otherwise they do so at once.
     pub(crate) fn delay_followers(&self) {
-        let replicate = |state: &mut State| state.partitions().for_each(|one| one.log.replicate());
+        let replicate = |state: &mut State| {
+            state
+                .partitions()
+                .for_each(|partition| partition.log.replicate())
+        };
         self.change(replicate);
+
         let kafka = self.clone();
         self.0.running.lock().unwrap().spawn(async move {
-            while let Some(slow) = kafka
-                .wait_for(FOR_EVER, |state| {
-                    state.has_unreplicated().then_some(state.faults.slow)
-                })
-                .await
-            {
+            let next_append =
+                |state: &mut State| state.has_unreplicated().then_some(state.faults.slow);
+            while let Some(slow) = kafka.wait_for(FOR_EVER, next_append).await {
                 let (least, spread) = if chance(slow) { (800, 3_200) } else { (1, 59) };
                 sleep(Duration::from_millis(least) + millis_below(spread)).await;
                 kafka.change(replicate);
@@ -119,8 +121,9 @@ impl Kafka {
         let ends: Vec<_> = self
             .state()
             .partitions()
-            .map(|one| (one.epoch, one.log.end()))
+            .map(|partition| (partition.epoch, partition.log.end()))
             .collect();
+
         let outcome = |state: &mut State| {
             for (partition, (epoch, end)) in state.partitions().zip(&ends) {
                 if partition.epoch != *epoch {
@@ -132,6 +135,7 @@ impl Kafka {
             }
             Some(true)
         };
+
         let limit = Duration::from_millis(timeout_ms.try_into().unwrap());
         self.wait_for(limit, outcome).await == Some(true)
     }
@@ -150,6 +154,7 @@ impl Kafka {
         let happens = |percent: f64| percent > 0.0 && random::<f64>() * 100.0 < percent;
         while let Some(frame) = read_frame(&mut stream).await {
             digest::add_request(self.state().port_of(node), &frame);
+
             let thawed = |state: &mut State| (state.frozen != Some(node)).then_some(state.faults);
             let faults = self.wait_for(FOR_EVER, thawed).await.unwrap();
             if self.state().is_silent {
@@ -158,20 +163,25 @@ impl Kafka {
             if self.state().is_down(node) || happens(faults.closed) {
                 return;
             }
+
             if chance(faults.deposed) && self.state().has_unreplicated() {
                 self.change(State::elect_others);
                 self.change(State::elect_others);
             }
+
             let mut frame = Reader::new(frame);
             let header = RequestHeader::decode(&mut frame).unwrap();
             let is_unconfirmed =
                 header.api_key == WriteTxnMarkersRequest::API_KEY && chance(faults.unconfirmed);
             let response = self.respond(node, header, frame).await;
-            sleep(match is_unconfirmed || chance(faults.late) {
-                true => Duration::from_millis(500) + millis_below(8_500),
-                false => millis_below(4),
-            })
-            .await;
+
+            let delay = if is_unconfirmed || chance(faults.late) {
+                Duration::from_millis(500) + millis_below(8_500)
+            } else {
+                millis_below(4)
+            };
+            sleep(delay).await;
+
             if self.state().is_silent {
                 continue;
             }

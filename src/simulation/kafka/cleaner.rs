@@ -49,11 +49,8 @@ impl State {
 
     /// The earliest time of the records that `min.compaction.lag.ms` keeps from the cleaner.
     pub(crate) fn young(&self, topic: &str) -> i64 {
-        match self
-            .config(topic, "min.compaction.lag.ms")
-            .parse::<i64>()
-            .unwrap()
-        {
+        let lag_ms: i64 = self.config(topic, "min.compaction.lag.ms").parse().unwrap();
+        match lag_ms {
             0 => i64::MAX,
             lag => self.now_ms() - lag + 1,
         }
@@ -66,9 +63,11 @@ impl State {
         if !self.topics.contains_key(topic) {
             return false;
         }
+
         let young = self.young(topic);
-        let found = self.partition(topic, partition.partition);
-        let is_dirty = found.is_ok_and(|found| found.log.is_dirty(young));
+        let stored = self.partition(topic, partition.partition);
+        let is_dirty = stored.is_ok_and(|stored| stored.log.is_dirty(young));
+
         let is_zero = |key: &str| self.config(topic, key).parse::<f64>().unwrap() <= 0.0;
         is_dirty
             && self.cleaner == Some(Cleaner::On)
@@ -84,7 +83,7 @@ impl State {
             Some(Cleaner::Off | Cleaner::Stuck) => false,
             Some(Cleaner::On) => self
                 .partition(topic, index)
-                .is_ok_and(|found| found.log.first_without_key().is_none()),
+                .is_ok_and(|partition| partition.log.first_without_key().is_none()),
         }
     }
 }

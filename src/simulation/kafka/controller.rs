@@ -35,8 +35,9 @@ impl State {
         index: i32,
     ) -> Result<&mut Partition, ErrorCode> {
         let topic = self.topics.get_mut(topic);
-        let found = topic.and_then(|topic| topic.partitions.get_mut(usize::try_from(index).ok()?));
-        found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        let partition =
+            topic.and_then(|topic| topic.partitions.get_mut(usize::try_from(index).ok()?));
+        partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
     pub(super) fn partitions(&mut self) -> impl Iterator<Item = &mut Partition> {
@@ -74,13 +75,14 @@ impl State {
     pub(crate) fn elect_others(&mut self) {
         let electorate = self.electorate();
         self.partitions()
-            .for_each(|one| one.elect_other(&electorate));
+            .for_each(|partition| partition.elect_other(&electorate));
     }
 
     pub(super) fn settle_partitions(&mut self) {
         let electorate = self.electorate();
         let live = self.live_brokers();
-        self.partitions().for_each(|one| one.settle(&electorate));
+        self.partitions()
+            .for_each(|partition| partition.settle(&electorate));
         if !live.contains(&self.coordinator) {
             self.coordinator = live.first().copied().unwrap_or(1);
         }
@@ -105,6 +107,7 @@ impl State {
             response.error_code = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
             return response;
         }
+
         self.fence_guest();
         response.broker_epoch = self.changes.try_into().unwrap();
         self.guest = Some(Guest {
@@ -150,10 +153,10 @@ impl State {
         request: AlterPartitionReassignmentsRequest,
     ) -> AlterPartitionReassignmentsResponse {
         let responses = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|wanted| {
-                let partition = self.partition(&topic.name, wanted.partition_index);
+            let partitions = topic.partitions.into_iter().map(|requested| {
+                let partition = self.partition(&topic.name, requested.partition_index);
                 let assigned = partition.and_then(|partition| {
-                    match (wanted.replicas, partition.reassignment.take()) {
+                    match (requested.replicas, partition.reassignment.take()) {
                         (Some(target), _) => {
                             partition.reassign(target.iter().map(|id| id.0).collect())
                         }
@@ -164,9 +167,10 @@ impl State {
                     }
                     Ok(())
                 });
+
                 self.settle_partitions();
                 ReassignablePartitionResponse {
-                    partition_index: wanted.partition_index,
+                    partition_index: requested.partition_index,
                     error_code: assigned.err().unwrap_or_default(),
                     error_message: None,
                 }
@@ -176,6 +180,7 @@ impl State {
                 name: topic.name,
             }
         });
+
         AlterPartitionReassignmentsResponse {
             responses: responses.collect(),
             ..AlterPartitionReassignmentsResponse::default()
@@ -190,7 +195,7 @@ impl State {
             let indexes = topic.partition_indexes.into_iter();
             let pending = indexes.filter(|index| {
                 self.partition(&topic.name, *index)
-                    .is_ok_and(|found| found.reassignment.is_some())
+                    .is_ok_and(|partition| partition.reassignment.is_some())
             });
             let pending = pending.map(|partition_index| OngoingPartitionReassignment {
                 partition_index,
@@ -229,22 +234,19 @@ impl State {
 
     /// The guest is in sync when it fetches at the end of a log.
     pub(super) fn guest_follows(&mut self, broker: i32, request: &FetchRequest) {
-        let Some(id) = self
-            .guest
-            .as_ref()
-            .filter(|guest| !guest.is_fenced)
-            .map(|guest| guest.id)
-        else {
+        let guest = self.guest.as_ref().filter(|guest| !guest.is_fenced);
+        let Some(id) = guest.map(|guest| guest.id) else {
             return;
         };
+
         for topic in &request.topics {
-            for wanted in &topic.partitions {
+            for fetched in &topic.partitions {
                 if let Ok(name) = self.name_of(&topic.topic, topic.topic_id)
-                    && let Ok(partition) = self.partition(&name, wanted.partition)
+                    && let Ok(partition) = self.partition(&name, fetched.partition)
                     && partition.replicas.contains(&id)
                     && partition.leader == broker
                     && !partition.isr.contains(&id)
-                    && partition.log.end() == wanted.fetch_offset
+                    && partition.log.end() == fetched.fetch_offset
                 {
                     partition.isr.push(id);
                     self.settle_partitions();
@@ -265,6 +267,7 @@ impl Kafka {
             let Some((port, last_heartbeat)) = self.wait_for(SESSION * 100, unfenced).await else {
                 continue;
             };
+
             if last_heartbeat.elapsed() >= SESSION {
                 self.change(State::fence_guest);
             }

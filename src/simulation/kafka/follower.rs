@@ -45,6 +45,7 @@ impl Kafka {
         let Some(response) = call(port, &request, FETCH_VERSION).await else {
             return;
         };
+
         let out_of_range = self.change(|state| state.take_as_follower(broker, &request, response));
         for (topic, sent) in out_of_range {
             if let Some(start) = start_of_guest(broker, port, &topic, &sent).await {
@@ -57,8 +58,8 @@ impl Kafka {
 impl State {
     fn follower_request(&mut self, broker: i32) -> FetchRequest {
         let topics = self.topics.values_mut().flat_map(|topic| {
-            let all = (0..).zip(&mut topic.partitions);
-            let followed = all.filter(|(_, partition)| partition.is_led_by_guest());
+            let partitions = (0..).zip(&mut topic.partitions);
+            let followed = partitions.filter(|(_, partition)| partition.is_led_by_guest());
             followed.map(|(index, partition)| FetchTopic {
                 topic: Arc::default(),
                 topic_id: topic.id,
@@ -128,18 +129,20 @@ impl State {
         broker: i32,
         topic: &Arc<str>,
         index: i32,
-        leaders: &EpochEndOffset,
+        at_leader: &EpochEndOffset,
     ) {
-        let found = self.partition(topic, index).ok();
-        let Some(partition) = found.filter(|partition| partition.is_led_by_guest()) else {
+        let partition = self.partition(topic, index).ok();
+        let Some(partition) = partition.filter(|partition| partition.is_led_by_guest()) else {
             return;
         };
+
         let log = partition.log_at(broker);
-        let end = match log.end_of(leaders.epoch) {
-            Some((epoch, ours)) if epoch != leaders.epoch => ours,
-            Some((_, ours)) => ours.min(leaders.end_offset),
-            None => leaders.end_offset,
+        let end = match log.end_of(at_leader.epoch) {
+            Some((epoch, own_end)) if epoch != at_leader.epoch => own_end,
+            Some((_, own_end)) => own_end.min(at_leader.end_offset),
+            None => at_leader.end_offset,
         };
+
         let records = log.count();
         log.truncate(end);
         if log.count() < records {
@@ -161,6 +164,7 @@ impl State {
         let Some((records, log)) = records.zip(self.followed(broker, topic, sent)) else {
             return;
         };
+
         assert!(
             data.high_watermark <= log.end(),
             "the guest's high watermark of {topic} is ahead of its follower"
@@ -169,6 +173,7 @@ impl State {
             data.log_start_offset <= log.start(),
             "the guest raises the start of {topic}"
         );
+
         let mut has_hole = false;
         for batch in Batches::new(records, usize::MAX) {
             let batch = batch.unwrap();
@@ -184,6 +189,7 @@ impl State {
             has_hole |= header.end_offset() - log.end() > i64::from(header.record_count);
             log.append_as_follower(batch);
         }
+
         self.fills.extend(has_hole.then_some(Fill::ServedHole));
         self.changes += 1;
     }
@@ -233,9 +239,10 @@ async fn list_offset(
             }],
         }],
     };
+
     let response = call(port, &request, LIST_OFFSETS_VERSION).await?;
-    let found = &response.topics[0].partitions[0];
-    found.error_code.is_none().then_some(found.offset)
+    let listed = &response.topics[0].partitions[0];
+    listed.error_code.is_none().then_some(listed.offset)
 }
 
 /// Sends a request to the guest, on a new connection.
@@ -247,6 +254,7 @@ async fn call<R: Request>(port: u16, request: &R, version: i16) -> Option<R::Res
         stream.write_all_buf(&mut frame).await.ok()?;
         read_frame(&mut stream).await
     };
+
     let mut frame = Reader::new(timeout(TIMEOUT, exchange).await.ok()??);
     response_correlation_id(&mut frame).unwrap();
     Some(decode_response::<R>(version, &mut frame).unwrap())

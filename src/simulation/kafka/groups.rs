@@ -81,9 +81,11 @@ impl Group {
         self.members.retain(|_, member| {
             (waits && member.has_joined) || member.last_contact.elapsed() < member.session
         });
+
         if self.members.len() < before {
             self.rebalance();
         }
+
         if self.is_rebalancing && self.members.values().all(|member| member.has_joined) {
             self.generation += 1;
             self.is_rebalancing = false;
@@ -126,6 +128,7 @@ impl Group {
             self.contact(instance, &request.member_id)?;
             Arc::clone(&request.member_id)
         };
+
         self.rebalance();
         let member = Member {
             id: Arc::clone(&id),
@@ -149,13 +152,17 @@ impl Group {
         if self.generation == generation {
             return Ok(None);
         }
+
+        // Only the leader learns of the other members.
         let leader = Arc::clone(&self.members.values().next().unwrap().id);
-        let members = self.members.iter().filter(|_| leader == *id);
+        let shown_members = if leader == *id { self.members.len() } else { 0 };
+        let members = self.members.iter().take(shown_members);
         let members = members.map(|(instance, member)| JoinGroupResponseMember {
             member_id: Arc::clone(&member.id),
             group_instance_id: Some(Arc::clone(instance)),
             metadata: member.metadata.clone(),
         });
+
         Ok(Some(JoinGroupResponse {
             generation_id: self.generation,
             protocol_type: Some(Arc::clone(&request.protocol_type)),
@@ -171,12 +178,17 @@ impl Group {
     fn sync(&mut self, request: &SyncGroupRequest) -> Result<Option<Bytes>, ErrorCode> {
         self.contact(request.group_instance_id.as_ref(), &request.member_id)?;
         self.is_stable_in(request.generation_id)?;
+
         if !request.assignments.is_empty() {
-            let all = request.assignments.iter().cloned();
-            self.assignments = Some(all.map(|one| (one.member_id, one.assignment)).collect());
+            let sent = request.assignments.iter().cloned();
+            self.assignments = Some(sent.map(|sent| (sent.member_id, sent.assignment)).collect());
         }
-        let all = self.assignments.as_ref();
-        Ok(all.map(|all| all.get(&request.member_id).cloned().unwrap_or_default()))
+
+        let Some(assignments) = &self.assignments else {
+            return Ok(None);
+        };
+        let assignment = assignments.get(&request.member_id).cloned();
+        Ok(Some(assignment.unwrap_or_default()))
     }
 
     fn has_members(&self) -> bool {
@@ -200,8 +212,8 @@ impl Kafka {
         mut look: impl FnMut(&mut Group) -> Result<Option<T>, ErrorCode>,
     ) -> Result<T, ErrorCode> {
         loop {
-            let found = self.wait_for(EXPIRY_CHECK, |state| look(state.group(id)).transpose());
-            if let Some(outcome) = found.await {
+            let waiting = self.wait_for(EXPIRY_CHECK, |state| look(state.group(id)).transpose());
+            if let Some(outcome) = waiting.await {
                 return self.change(|_| outcome);
             }
         }
@@ -282,11 +294,15 @@ impl State {
     }
 
     pub(super) fn list_groups(&self, broker: i32, _: ListGroupsRequest) -> ListGroupsResponse {
-        let groups = self.groups.iter().filter(|_| broker == self.coordinator);
-        let groups = groups.map(|(id, group)| {
-            let (protocol, kind) = match group.is_streams {
-                true => ("streams", "Streams"),
-                false => ("consumer", "Classic"),
+        if broker != self.coordinator {
+            return ListGroupsResponse::default();
+        }
+
+        let groups = self.groups.iter().map(|(id, group)| {
+            let (protocol, kind) = if group.is_streams {
+                ("streams", "Streams")
+            } else {
+                ("consumer", "Classic")
             };
             ListedGroup::default()
                 .with_group_id(text(id))
@@ -305,17 +321,18 @@ impl State {
             self.groups.get_mut(id.as_str()).map(Group::advance);
             let group = self.groups.get(id.as_str());
             let members = group.into_iter().flat_map(|group| {
-                let metadata = group.members.values().map(|one| {
+                let metadata = group.members.values().map(|member| {
                     if group.is_rebalancing {
                         Bytes::new()
                     } else {
-                        one.metadata.clone()
+                        member.metadata.clone()
                     }
                 });
                 metadata
                     .chain(group.has_consumers.then(Bytes::new))
                     .map(|metadata| DescribedGroupMember::default().with_member_metadata(metadata))
             });
+
             DescribedGroup::default()
                 .with_group_id(id)
                 .with_group_state(group.map_or("Dead", Group::state).into())
@@ -327,41 +344,37 @@ impl State {
 
     pub(super) fn offset_delete(&mut self, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
         for topic in request.topics {
-            for one in topic.partitions {
-                self.group(&request.group_id)
-                    .offsets
-                    .remove(&TopicPartition::new(
-                        topic.name.as_str(),
-                        one.partition_index,
-                    ));
+            for partition in topic.partitions {
+                let name = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                self.group(&request.group_id).offsets.remove(&name);
             }
         }
         OffsetDeleteResponse::default()
     }
 
     pub(super) fn offset_fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        let groups = request.groups.into_iter().map(|wanted| {
-            let group = self.groups.get(wanted.group_id.as_str());
+        let groups = request.groups.into_iter().map(|requested| {
+            let group = self.groups.get(requested.group_id.as_str());
             let topics = group.iter().flat_map(|group| {
                 group.offsets.iter().map(|(partition, commit)| {
-                    let found = OffsetFetchResponsePartitions::default()
+                    let result = OffsetFetchResponsePartitions::default()
                         .with_partition_index(partition.partition);
-                    let found = if request.require_stable && group.unstable.contains(partition) {
-                        found.with_error_code(ErrorCode::UNSTABLE_OFFSET_COMMIT.0)
+                    let result = if request.require_stable && group.unstable.contains(partition) {
+                        result.with_error_code(ErrorCode::UNSTABLE_OFFSET_COMMIT.0)
                     } else {
-                        found
+                        result
                             .with_committed_offset(commit.offset)
                             .with_committed_leader_epoch(commit.leader_epoch)
                             .with_metadata(Some(text(&commit.metadata)))
                     };
                     OffsetFetchResponseTopics::default()
                         .with_name(text(&partition.topic))
-                        .with_partitions(vec![found])
+                        .with_partitions(vec![result])
                 })
             });
             OffsetFetchResponseGroup::default()
                 .with_topics(topics.collect())
-                .with_group_id(wanted.group_id)
+                .with_group_id(requested.group_id)
         });
         OffsetFetchResponse::default().with_groups(groups.collect())
     }
@@ -373,6 +386,7 @@ impl State {
                     topic: topic.name.as_str().into(),
                     partition: sent.partition_index,
                 };
+
                 let mut outcome = self
                     .partition(&partition.topic, partition.partition)
                     .map(drop);
@@ -388,6 +402,7 @@ impl State {
                     };
                     group.offsets.insert(partition, commit);
                 }
+
                 OffsetCommitResponsePartition::default()
                     .with_partition_index(sent.partition_index)
                     .with_error_code(outcome.err().unwrap_or_default().0)
@@ -396,6 +411,7 @@ impl State {
                 .with_partitions(partitions.collect())
                 .with_name(topic.name)
         });
+
         OffsetCommitResponse::default().with_topics(topics.collect())
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Producer {
 impl Producer {
     pub(crate) fn last_sequence(&self) -> Option<i32> {
         let last = self.window.last()?;
-        Some(plus(last.base_sequence, last.last_offset_delta))
+        Some(add_to_sequence(last.base_sequence, last.last_offset_delta))
     }
 }
 
@@ -76,8 +76,13 @@ impl Log {
     }
 
     pub(crate) fn last_stable(&self) -> i64 {
-        let open = self.producers.values().filter_map(|one| one.open_from);
-        open.fold(self.high_watermark(), i64::min).max(self.start)
+        let open_starts = self
+            .producers
+            .values()
+            .filter_map(|producer| producer.open_from);
+        open_starts
+            .fold(self.high_watermark(), i64::min)
+            .max(self.start)
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
@@ -114,9 +119,9 @@ impl Log {
     }
 
     fn is_aborted(&self, header: &BatchHeader) -> bool {
-        self.aborted
-            .iter()
-            .any(|(by, offsets)| *by == header.producer_id && offsets.contains(&header.base_offset))
+        self.aborted.iter().any(|(producer_id, offsets)| {
+            *producer_id == header.producer_id && offsets.contains(&header.base_offset)
+        })
     }
 
     pub(crate) fn producers(&self) -> &BTreeMap<ProducerId, Producer> {
@@ -138,31 +143,34 @@ impl Log {
         if epoch == self.last_epoch() {
             return Some((epoch, self.end));
         }
-        let higher = self.epochs.iter().position(|(one, _)| *one > epoch)?;
+        let higher = self.epochs.iter().position(|(known, _)| *known > epoch)?;
+
         let floor = higher.checked_sub(1).map_or(epoch, |at| self.epochs[at].0);
         Some((floor, self.epochs[higher].1))
     }
 
     /// Whole batches with these offsets, at least one, and the offset behind them.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
-        let mut read = BytesMut::new();
+        let mut bytes = BytesMut::new();
         let mut end = offsets.start;
         let is_below = |batch: &RawBatch| batch.header.end_offset() <= offsets.start;
+
         for batch in &self.batches[self.batches.partition_point(is_below)..] {
-            let is_full = !read.is_empty() && read.len() + batch.bytes.len() > max_bytes;
+            let is_full = !bytes.is_empty() && bytes.len() + batch.bytes.len() > max_bytes;
             if batch.header.base_offset >= offsets.end || is_full {
                 break;
             }
-            read.extend_from_slice(&batch.bytes);
+            bytes.extend_from_slice(&batch.bytes);
             end = batch.header.end_offset();
         }
-        (read.freeze(), end)
+        (bytes.freeze(), end)
     }
 
     /// Producers and first offsets of the aborted transactions that reach into `offsets`.
     pub(crate) fn aborted_in(&self, offsets: Range<i64>) -> Vec<(ProducerId, i64)> {
-        let all = self.aborted.iter();
-        all.filter(|(_, aborted)| aborted.start < offsets.end && aborted.end >= offsets.start)
+        self.aborted
+            .iter()
+            .filter(|(_, aborted)| aborted.start < offsets.end && aborted.end >= offsets.start)
             .map(|(producer, aborted)| (*producer, aborted.start))
             .collect()
     }
@@ -171,9 +179,13 @@ impl Log {
         if !header.has(BatchHeader::TRANSACTIONAL) {
             return true;
         }
-        let by = header.producer_id;
+
+        let producer_id = header.producer_id;
         let base = header.base_offset;
-        let open_from = self.producers.get(&by).and_then(|known| known.open_from);
+        let open_from = self
+            .producers
+            .get(&producer_id)
+            .and_then(|known| known.open_from);
 
         !header.has(BatchHeader::CONTROL)
             && open_from.is_none_or(|from| base < from)
@@ -185,7 +197,7 @@ impl Log {
         let data = self
             .batches
             .iter()
-            .filter(|one| !one.header.has(BatchHeader::CONTROL));
+            .filter(|batch| !batch.header.has(BatchHeader::CONTROL));
         data.flat_map(records)
             .filter(|record| record.offset >= self.start)
             .count()
@@ -195,15 +207,17 @@ impl Log {
     pub(crate) fn committed(&self) -> Vec<Record> {
         let batches = self.batches.iter();
         let committed = batches.filter(|batch| self.is_committed(&batch.header));
-        let all = committed.flat_map(records);
-        all.filter(|record| record.offset >= self.start).collect()
+        committed
+            .flat_map(records)
+            .filter(|record| record.offset >= self.start)
+            .collect()
     }
 
-    /// The offset of the first such record that a consumer gets.
+    /// The offset of the first record without a key that a consumer gets.
     pub(crate) fn first_without_key(&self) -> Option<i64> {
         let mut records = self.committed().into_iter();
-        let found = records.find(|record| record.key.is_none());
-        found.map(|record| record.offset)
+        let keyless = records.find(|record| record.key.is_none());
+        keyless.map(|record| record.offset)
     }
 
     /// Checks the sequence of a batch. Returns the header from the log if the batch is a
@@ -215,19 +229,23 @@ impl Log {
         if sent.producer_epoch < known.epoch {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
-        let mut next = 0;
+
+        let mut next_sequence = 0;
         if sent.producer_epoch == known.epoch {
             let sequences = |header: &BatchHeader| (header.base_sequence, header.last_offset_delta);
             let mut window = known.window.iter();
             if let Some(earlier) = window.find(|earlier| sequences(earlier) == sequences(sent)) {
                 return Ok(Some(*earlier));
             }
-            next = known.last_sequence().map_or(0, |last| plus(last, 1));
+            next_sequence = known
+                .last_sequence()
+                .map_or(0, |last| add_to_sequence(last, 1));
         }
-        match sent.base_sequence == next {
-            true => Ok(None),
-            false => Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
+
+        if sent.base_sequence != next_sequence {
+            return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
         }
+        Ok(None)
     }
 
     /// Gives the batch the next offsets and the current leader epoch. Returns its base offset.
@@ -238,7 +256,8 @@ impl Log {
     /// Ends a transaction, which need not exist.
     pub(crate) fn end_transaction(
         &mut self,
-        (producer_id, producer_epoch): (ProducerId, ProducerEpoch),
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
         commits: bool,
         timestamp: i64,
     ) -> Result<(), ErrorCode> {
@@ -246,6 +265,7 @@ impl Log {
         if known.is_some_and(|known| producer_epoch < known.epoch) {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
+
         let record = Record {
             offset: 0,
             timestamp,
@@ -253,12 +273,14 @@ impl Log {
             value: Some(Bytes::from_static(&[0; 6])),
             headers: Vec::new(),
         };
+
         let options = BatchOptions {
             flags: BatchHeader::CONTROL | BatchHeader::TRANSACTIONAL,
             producer_id,
             producer_epoch,
             ..BatchOptions::plain(Codec::None)
         };
+
         self.push(&encode_batch(&[record], 0, &options).unwrap(), !commits);
         Ok(())
     }
@@ -337,7 +359,7 @@ impl Log {
             .unwrap_or(i64::MAX);
         let index = |offset| {
             self.batches
-                .partition_point(|one| one.header.base_offset < offset)
+                .partition_point(|batch| batch.header.base_offset < offset)
         };
         self.batches[index(self.segment_start(offset))..index(end)].iter()
     }
@@ -355,10 +377,10 @@ impl Log {
     /// such a time.
     pub(crate) fn record_at(&self, time: i64) -> Option<Record> {
         let batches = self.segment(self.batch_at(time)?.base_offset);
-        let mut found = batches
+        let mut candidates = batches
             .filter(|batch| batch.header.max_timestamp >= time)
             .flat_map(records);
-        found.find(|record| record.timestamp >= time && record.offset >= self.start)
+        candidates.find(|record| record.timestamp >= time && record.offset >= self.start)
     }
 
     /// The end of the segments that have no record of this time or a later time.
@@ -391,6 +413,7 @@ impl Log {
         if header.producer_id == ProducerId::NONE {
             return;
         }
+
         let known = self.producers.entry(header.producer_id);
         let known = known.or_insert_with(|| Producer {
             epoch: header.producer_epoch,
@@ -398,18 +421,23 @@ impl Log {
             window: Vec::new(),
             open_from: None,
         });
+
         if known.epoch != header.producer_epoch {
             known.epoch = header.producer_epoch;
             known.window.clear();
         }
         known.last_timestamp = header.max_timestamp;
+
         if header.has(BatchHeader::CONTROL) {
-            if let Some(first) = known.open_from.take().filter(|_| aborts) {
+            if let Some(first) = known.open_from.take()
+                && aborts
+            {
                 let offsets = first..header.base_offset;
                 self.aborted.push((header.producer_id, offsets));
             }
             return;
         }
+
         if header.has(BatchHeader::TRANSACTIONAL) {
             known.open_from.get_or_insert(header.base_offset);
         }
@@ -425,15 +453,17 @@ impl Log {
         if end >= self.end {
             return;
         }
+
         let first_removed = self
             .batches
             .iter()
-            .find(|one| one.header.end_offset() > end);
+            .find(|batch| batch.header.end_offset() > end);
         let end = first_removed.map_or(end, |batch| batch.header.base_offset.min(end));
         if end < self.uploaded_end {
             self.raise_start(end);
             self.uploaded_end = 0;
         }
+
         self.batches.retain(|batch| batch.header.base_offset < end);
         self.epochs.retain(|(_, start)| *start < end);
         self.start = self.start.min(end);
@@ -443,6 +473,9 @@ impl Log {
         self.replicated_end = self.replicated_end.map(|known| known.min(end));
         self.rolls.retain(|start| *start < end);
         self.trimmed.retain(|header| header.base_offset < end);
+
+        // The producers are rebuilt from the batches that stay. That would list their aborted
+        // transactions a second time.
         let mut aborted = std::mem::take(&mut self.aborted);
         aborted.retain(|(_, offsets)| offsets.end < end);
         self.producers.clear();
@@ -464,10 +497,12 @@ impl Log {
         self.start = self.start.max(start);
         let below = self
             .batches
-            .partition_point(|one| one.header.end_offset() <= start);
+            .partition_point(|batch| batch.header.end_offset() <= start);
+
         self.removed.extend_from_slice(&self.batches[..below]);
         self.trimmed
             .extend(self.batches.drain(..below).map(|batch| batch.header));
+
         let first = self.segment_start(self.start);
         self.trimmed.retain(|header| header.base_offset >= first);
     }
@@ -484,46 +519,58 @@ impl Log {
         let end = end.min(self.last_stable());
         let count = self
             .batches
-            .partition_point(|one| one.header.end_offset() <= end);
+            .partition_point(|batch| batch.header.end_offset() <= end);
         if count > 0 {
             self.trimmed.clear();
         }
+
         let dirty: Vec<RawBatch> = self.batches.drain(..count).collect();
-        let committed = dirty.iter().filter(|one| self.is_committed(&one.header));
-        let newest: BTreeMap<_, _> = committed
+        let committed = dirty
+            .iter()
+            .filter(|batch| self.is_committed(&batch.header));
+        let newest_by_key: BTreeMap<_, _> = committed
             .flat_map(records)
             .map(|record| (record.key, record.offset))
             .collect();
+
         let mut cleaned = Vec::new();
         let mut in_transaction = BTreeSet::new();
         for (index, batch) in dirty.iter().enumerate() {
             let header = batch.header;
-            let by = header.producer_id;
+            let producer_id = header.producer_id;
             let mut kept = records(batch);
+
             if header.has(BatchHeader::CONTROL) {
-                if !in_transaction.remove(&by) {
+                if !in_transaction.remove(&producer_id) {
                     kept.clear();
                     let is_other = |(producer, offsets): &(ProducerId, Range<i64>)| {
-                        (*producer, offsets.end) != (by, header.base_offset)
+                        (*producer, offsets.end) != (producer_id, header.base_offset)
                     };
                     self.aborted.retain(is_other);
                 }
             } else {
                 if header.has(BatchHeader::TRANSACTIONAL) {
-                    in_transaction.insert(by);
+                    in_transaction.insert(producer_id);
                 }
                 // Kafka's `Cleaner.shouldRetainRecord` keeps no record without a key.
-                kept.retain(|one| one.key.is_some() && newest.get(&one.key) == Some(&one.offset));
+                kept.retain(|record| {
+                    record.key.is_some() && newest_by_key.get(&record.key) == Some(&record.offset)
+                });
             }
+
             // The cleaner keeps the last batch of its range and of each producer, also without
             // records.
-            let last_of_producer = self.producers.get(&by).and_then(|one| one.window.last());
+            let last_of_producer = self
+                .producers
+                .get(&producer_id)
+                .and_then(|producer| producer.window.last());
             let is_last = index + 1 == count
                 || last_of_producer.is_some_and(|last| last.base_offset == header.base_offset);
             if is_last || !kept.is_empty() {
                 cleaned.push(with_records(&header, &kept));
             }
         }
+
         self.batches.splice(..0, cleaned);
     }
 }
@@ -549,7 +596,7 @@ fn with_records(header: &BatchHeader, records: &[Record]) -> RawBatch {
 }
 
 /// Sequences begin anew behind the largest number.
-fn plus(sequence: i32, count: i32) -> i32 {
+fn add_to_sequence(sequence: i32, count: i32) -> i32 {
     sequence.wrapping_add(count) & i32::MAX
 }
 

@@ -120,14 +120,14 @@ impl State {
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct Inner {
     state: Mutex<State>,
     changed: Notify,
     running: Mutex<JoinSet<()>>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Kafka(Arc<Shared>);
+pub(crate) struct Kafka(Arc<Inner>);
 
 impl Kafka {
     /// Starts an empty cluster.
@@ -144,6 +144,7 @@ impl Kafka {
                 .collect(),
             ..State::default()
         };
+
         kafka.start();
         kafka
     }
@@ -175,17 +176,17 @@ impl Kafka {
         changed
     }
 
-    /// Waits until `found` gives a value, for at most `limit`.
+    /// Waits until `look` gives a value, for at most `limit`.
     pub(crate) async fn wait_for<T>(
         &self,
         limit: Duration,
-        mut found: impl FnMut(&mut State) -> Option<T>,
+        mut look: impl FnMut(&mut State) -> Option<T>,
     ) -> Option<T> {
         let deadline = Instant::now() + limit;
         loop {
             let changed = self.0.changed.notified();
-            if let Some(found) = found(&mut self.state()) {
-                return Some(found);
+            if let Some(value) = look(&mut self.state()) {
+                return Some(value);
             }
             timeout_at(deadline, changed).await.ok()?;
         }
@@ -211,6 +212,7 @@ impl Kafka {
             state.restart_leaders();
             state.live_brokers()
         });
+
         let mut running = self.0.running.lock().unwrap();
         running.spawn(self.clone().accept(CONTROLLER));
         for id in brokers {
@@ -261,14 +263,21 @@ macro_rules! requests {
         }
 
         impl Kafka {
-            async fn respond(&self, broker: i32, header: RequestHeader, mut frame: Reader) -> Bytes {
+            async fn respond(
+                &self,
+                broker: i32,
+                header: RequestHeader,
+                mut frame: Reader,
+            ) -> Bytes {
                 match header.api_key {
                     $(<$read>::API_KEY => {
-                        let response = self.state().$reader(header.decode_body(&mut frame).unwrap());
+                        let request = header.decode_body(&mut frame).unwrap();
+                        let response = self.state().$reader(request);
                         encoded::<$read>(&header, &response)
                     })*
                     $(<$local>::API_KEY => {
-                        let response = self.state().$local_reader(broker, header.decode_body(&mut frame).unwrap());
+                        let request = header.decode_body(&mut frame).unwrap();
+                        let response = self.state().$local_reader(broker, request);
                         encoded::<$local>(&header, &response)
                     })*
                     $(<$change>::API_KEY => {
@@ -279,7 +288,8 @@ macro_rules! requests {
                         encoded::<$change>(&header, &response)
                     })*
                     $(<$wait>::API_KEY => {
-                        let response = self.$waiter(broker, header.decode_body(&mut frame).unwrap()).await;
+                        let request = header.decode_body(&mut frame).unwrap();
+                        let response = self.$waiter(broker, request).await;
                         encoded::<$wait>(&header, &response)
                     })*
                     other => panic!("the cluster has not offered API {other}"),

@@ -68,6 +68,7 @@ impl Partition {
         let former = std::mem::replace(&mut self.leader, leader);
         self.epoch.0 += 1;
         self.log.change_leader(electorate.loses_unreplicated);
+
         if self.has_real_leader() {
             if let Some(own) = std::mem::take(&mut self.other_logs).remove(&leader) {
                 self.log = own;
@@ -94,8 +95,10 @@ impl Partition {
 
     /// Any live replica leads a partition without a leader.
     pub(super) fn elect_unclean(&mut self, electorate: &Electorate) {
-        let live = self.replicas.iter().find(|id| electorate.live.contains(id));
-        if let Some(id) = live.filter(|_| self.leader == NO_LEADER) {
+        let first_live = self.replicas.iter().find(|id| electorate.live.contains(id));
+        if let Some(id) = first_live
+            && self.leader == NO_LEADER
+        {
             assert!(
                 !self.isr.iter().any(|id| self.real.contains(id)),
                 "an unclean election passes over a broker that was in sync"
@@ -128,6 +131,7 @@ impl Partition {
     /// needs it.
     pub(super) fn settle(&mut self, electorate: &Electorate) {
         let is_live = |id: &i32| electorate.live.contains(id);
+
         // Kafka's `PartitionReassignmentReplicas`: new replicas must be in sync, and all replicas
         // if they become fewer.
         let complete = self.reassignment.take_if(|(before, target)| {
@@ -137,11 +141,13 @@ impl Partition {
         if let Some((_, target)) = complete {
             self.replicas = target;
         }
+
         self.isr.retain(|id| self.replicas.contains(id));
         // The last replica in sync stays in the ISR.
         if self.isr.iter().any(is_live) {
             self.isr.retain(is_live);
         }
+
         let mut candidates = [self.leader].into_iter().chain(self.replicas.clone());
         let leader = candidates
             .find(|id| is_live(id) && self.isr.contains(id))
@@ -149,12 +155,15 @@ impl Partition {
         if leader != self.leader {
             self.elect(leader, electorate);
         }
+
         // Only a real leader adds its followers.
         let returned = self
             .real
             .iter()
             .find(|id| is_live(id) && !self.isr.contains(id));
-        if let Some(id) = returned.filter(|_| self.has_real_leader()) {
+        if let Some(id) = returned
+            && self.has_real_leader()
+        {
             self.isr.push(*id);
             self.settle(electorate);
         }

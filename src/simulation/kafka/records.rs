@@ -10,7 +10,7 @@ use truemirror_host::random::random;
 use truemirror_wire::api::delete_records::*;
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult, {self},
+    self, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use truemirror_wire::api::list_offsets::*;
 use truemirror_wire::api::produce::{
@@ -34,13 +34,17 @@ impl Kafka {
         let acks = request.acks;
         let timeout_ms = request.timeout_ms;
         let mut response = self.write(|state| state.produce(broker, request));
+
         if acks == -1 {
             let results = response
                 .responses
                 .iter_mut()
                 .flat_map(|topic| &mut topic.partition_responses);
-            self.confirm(results.map(|one| &mut one.error_code).collect(), timeout_ms)
-                .await;
+            self.confirm(
+                results.map(|result| &mut result.error_code).collect(),
+                timeout_ms,
+            )
+            .await;
         }
         response
     }
@@ -56,8 +60,11 @@ impl Kafka {
             .iter_mut()
             .flat_map(|marker| &mut marker.topics)
             .flat_map(|topic| &mut topic.partitions);
-        self.confirm(results.map(|one| &mut one.error_code).collect(), 5_000)
-            .await;
+        self.confirm(
+            results.map(|result| &mut result.error_code).collect(),
+            5_000,
+        )
+        .await;
         response
     }
 
@@ -88,6 +95,7 @@ impl Kafka {
         if request.replica_state.replica_id > BrokerId(0) {
             self.change(|state| state.guest_follows(broker, &request));
         }
+
         let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
         self.wait_for(wait, |state| state.has_news(broker, &request).then_some(()))
             .await;
@@ -97,7 +105,7 @@ impl Kafka {
 
 impl State {
     /// The log of a partition that the broker leads in `epoch`.
-    fn led(
+    fn led_log(
         &mut self,
         broker: i32,
         topic: &str,
@@ -118,20 +126,22 @@ impl State {
 
     fn has_news(&mut self, broker: i32, request: &FetchRequest) -> bool {
         request.topics.iter().any(|topic| {
-            topic.partitions.iter().any(|wanted| {
-                !self.read(broker, request, topic, wanted).is_ok_and(|data| {
-                    data.diverging_epoch.end_offset < 0 && data.records.unwrap().is_empty()
-                })
+            topic.partitions.iter().any(|requested| {
+                !self
+                    .read(broker, request, topic, requested)
+                    .is_ok_and(|data| {
+                        data.diverging_epoch.end_offset < 0 && data.records.unwrap().is_empty()
+                    })
             })
         })
     }
 
     fn fetched(&mut self, broker: i32, request: &FetchRequest) -> FetchResponse {
         let responses = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let data = self.read(broker, request, topic, wanted);
+            let partitions = topic.partitions.iter().map(|requested| {
+                let data = self.read(broker, request, topic, requested);
                 data.unwrap_or_else(|error_code| PartitionData {
-                    partition_index: wanted.partition,
+                    partition_index: requested.partition,
                     error_code,
                     high_watermark: -1,
                     ..PartitionData::default()
@@ -154,30 +164,38 @@ impl State {
         broker: i32,
         request: &FetchRequest,
         topic: &FetchTopic,
-        wanted: &FetchPartition,
+        requested: &FetchPartition,
     ) -> Result<PartitionData, ErrorCode> {
         let name = self.name_of(&topic.topic, topic.topic_id)?;
         let has_epochs = !self.has_lost_epochs;
-        let is_empty = chance(self.faults.empty);
+        let withholds_records = chance(self.faults.empty);
         let is_short = chance(self.short_fetches);
+
         // A consumer may read from a follower (KIP-392).
-        let partition = self.partition(&name, wanted.partition)?;
+        let partition = self.partition(&name, requested.partition)?;
         let follows = request.replica_state.replica_id < BrokerId(0) && partition.has_real_leader();
         let broker = if follows { partition.leader } else { broker };
-        let log = self.led(broker, &name, wanted.partition, wanted.current_leader_epoch)?;
+        let log = self.led_log(
+            broker,
+            &name,
+            requested.partition,
+            requested.current_leader_epoch,
+        )?;
+
         let mut data = PartitionData {
-            partition_index: wanted.partition,
+            partition_index: requested.partition,
             high_watermark: log.high_watermark(),
             last_stable_offset: log.last_stable(),
             log_start_offset: log.start(),
             records: Some(Bytes::new()),
             ..PartitionData::default()
         };
-        let from = wanted.fetch_offset;
-        if wanted.last_fetched_epoch != LeaderEpoch::NONE && from >= log.start() && has_epochs {
-            let found = log.end_of(wanted.last_fetched_epoch);
-            let (epoch, end_offset) = found.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
-            if epoch < wanted.last_fetched_epoch || end_offset < from {
+
+        let from = requested.fetch_offset;
+        if requested.last_fetched_epoch != LeaderEpoch::NONE && from >= log.start() && has_epochs {
+            let epoch_end = log.end_of(requested.last_fetched_epoch);
+            let (epoch, end_offset) = epoch_end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+            if epoch < requested.last_fetched_epoch || end_offset < from {
                 data.diverging_epoch = EpochEndOffset { epoch, end_offset };
                 return Ok(data);
             }
@@ -185,13 +203,15 @@ impl State {
         if !(log.start()..=log.end()).contains(&from) {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
+
         let reads_committed = request.isolation_level > 0;
-        let readable = match reads_committed {
-            true => data.last_stable_offset,
-            false => data.high_watermark,
+        let readable = if reads_committed {
+            data.last_stable_offset
+        } else {
+            data.high_watermark
         };
-        if from < readable && !is_empty {
-            let max_bytes = wanted.partition_max_bytes.try_into().unwrap();
+        if from < readable && !withholds_records {
+            let max_bytes = requested.partition_max_bytes.try_into().unwrap();
             let (records, end) = log.read(from..readable, if is_short { 1 } else { max_bytes });
             let aborted = log.aborted_in(from..end).into_iter();
             let aborted = aborted.map(|(producer_id, first_offset)| AbortedTransaction {
@@ -245,17 +265,20 @@ impl State {
         if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {
             self.copied_into_use = Some(topic.into());
         }
+
         let batch = only_batch(bytes);
         let repeated = self
-            .led(broker, topic, index, LeaderEpoch::NONE)?
+            .led_log(broker, topic, index, LeaderEpoch::NONE)?
             .check(&batch.header)?;
         if let Some(earlier) = repeated {
             return Ok((earlier.base_offset, earlier.max_timestamp));
         }
+
         assert!(
             i64::from(batch.header.record_count) < MOST_FILLED,
             "{topic} gets a fill that is too large to append"
         );
+
         let records = records(&batch);
         let lacks_key = records.iter().any(|record| record.key.is_none());
         if lacks_key && self.config(topic, "cleanup.policy").contains("compact") {
@@ -269,13 +292,16 @@ impl State {
         if batch.header.max_timestamp - self.now_ms() > ahead.parse().unwrap() {
             return Err(ErrorCode::INVALID_TIMESTAMP);
         }
+
         let is_stamped = self.config(topic, "message.timestamp.type") == "LogAppendTime";
         let time = if is_stamped { self.now_ms() } else { -1 };
-        let log = self.led(broker, topic, index, LeaderEpoch::NONE)?;
+        let log = self.led_log(broker, topic, index, LeaderEpoch::NONE)?;
         let base_offset = log.append(&batch.bytes);
-        let fill = match lacks_key {
-            true => Some(Fill::RecordsWithoutKey),
-            false => records.iter().any(is_empty).then_some(Fill::EmptyRecords),
+
+        let fill = if lacks_key {
+            Some(Fill::RecordsWithoutKey)
+        } else {
+            records.iter().any(is_empty).then_some(Fill::EmptyRecords)
         };
         self.appended(topic, index, fill);
         Ok((base_offset, time))
@@ -283,7 +309,9 @@ impl State {
 
     fn appended(&mut self, topic: &str, index: i32, fill: Option<Fill>) {
         self.roll(topic, index);
-        self.fills.extend(fill.filter(|_| !topic.starts_with("__")));
+        if !topic.starts_with("__") {
+            self.fills.extend(fill);
+        }
     }
 
     fn write_markers(
@@ -294,17 +322,21 @@ impl State {
         let now = self.now_ms();
         let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
         for marker in request.markers {
-            let producer = (marker.producer_id, marker.producer_epoch);
             let topics = marker.topics.into_iter().map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|index| {
-                    let log = self.led(broker, &topic.name, *index, LeaderEpoch::NONE);
+                    let log = self.led_log(broker, &topic.name, *index, LeaderEpoch::NONE);
                     let ended = log.and_then(|log| {
                         assert!(
                             log.end() - log.start() < MOST_FILLED,
                             "{} gets control records without end",
                             topic.name
                         );
-                        log.end_transaction(producer, marker.transaction_result, now)
+                        log.end_transaction(
+                            marker.producer_id,
+                            marker.producer_epoch,
+                            marker.transaction_result,
+                            now,
+                        )
                     });
                     if ended.is_ok() {
                         self.appended(&topic.name, *index, Some(Fill::ControlRecord));
@@ -319,6 +351,7 @@ impl State {
                     name: topic.name,
                 }
             });
+
             // Each producer has one result: that of its last marker.
             markers.retain(|earlier| earlier.producer_id != marker.producer_id);
             markers.push(WritableTxnMarkerResult {
@@ -335,10 +368,10 @@ impl State {
         request: DeleteRecordsRequest,
     ) -> DeleteRecordsResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let start = self.raise_start(broker, &topic.name, wanted);
+            let partitions = topic.partitions.iter().map(|requested| {
+                let start = self.raise_start(broker, &topic.name, requested);
                 DeleteRecordsPartitionResult {
-                    partition_index: wanted.partition_index,
+                    partition_index: requested.partition_index,
                     low_watermark: start.unwrap_or(-1),
                     error_code: start.err().unwrap_or_default(),
                 }
@@ -358,17 +391,18 @@ impl State {
         &mut self,
         broker: i32,
         topic: &str,
-        wanted: &DeleteRecordsPartition,
+        requested: &DeleteRecordsPartition,
     ) -> Result<i64, ErrorCode> {
-        self.partition(topic, wanted.partition_index)?;
+        self.partition(topic, requested.partition_index)?;
         if !self.config(topic, "cleanup.policy").contains("delete") {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
-        let log = self.led(broker, topic, wanted.partition_index, LeaderEpoch::NONE)?;
-        if !(0..=log.high_watermark()).contains(&wanted.offset) {
+
+        let log = self.led_log(broker, topic, requested.partition_index, LeaderEpoch::NONE)?;
+        if !(0..=log.high_watermark()).contains(&requested.offset) {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
-        log.raise_start(wanted.offset);
+        log.raise_start(requested.offset);
         Ok(log.start())
     }
 
@@ -378,17 +412,18 @@ impl State {
         request: ListOffsetsRequest,
     ) -> ListOffsetsResponse {
         let is_stable = request.replica_id == BrokerId(-1) && request.isolation_level > 0;
+
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let log = self.led(
+            let partitions = topic.partitions.iter().map(|requested| {
+                let log = self.led_log(
                     broker,
                     &topic.name,
-                    wanted.partition_index,
-                    wanted.current_leader_epoch,
+                    requested.partition_index,
+                    requested.current_leader_epoch,
                 );
                 let mut timestamp = -1;
-                let found = log.map(|log| {
-                    let offset = match wanted.timestamp {
+                let position = log.map(|log| {
+                    let offset = match requested.timestamp {
                         -1 if is_stable => log.last_stable(),
                         -1 if request.replica_id == BrokerId(-1) => log.high_watermark(),
                         -1 => log.end(),
@@ -397,20 +432,21 @@ impl State {
                         -4 => log.uploaded_end.max(log.start()),
                         -5 => log.uploaded_end - 1,
                         time @ 0.. => {
-                            let found = log
+                            let record = log
                                 .record_at(time)
                                 .filter(|record| !is_stable || record.offset < log.last_stable());
-                            timestamp = found.as_ref().map_or(-1, |record| record.timestamp);
-                            found.map_or(-1, |record| record.offset)
+                            timestamp = record.as_ref().map_or(-1, |record| record.timestamp);
+                            record.map_or(-1, |record| record.offset)
                         }
                         other => panic!("the cluster cannot look up the time {other}"),
                     };
                     (offset, log.last_epoch())
                 });
-                let (offset, leader_epoch) = found.unwrap_or((-1, LeaderEpoch::NONE));
+
+                let (offset, leader_epoch) = position.unwrap_or((-1, LeaderEpoch::NONE));
                 ListOffsetsPartitionResponse {
-                    partition_index: wanted.partition_index,
-                    error_code: found.err().unwrap_or_default(),
+                    partition_index: requested.partition_index,
+                    error_code: position.err().unwrap_or_default(),
                     timestamp,
                     offset,
                     leader_epoch,
@@ -421,6 +457,7 @@ impl State {
                 name: topic.name,
             }
         });
+
         ListOffsetsResponse {
             topics: topics.collect(),
             ..ListOffsetsResponse::default()
@@ -433,19 +470,20 @@ impl State {
         request: OffsetForLeaderEpochRequest,
     ) -> OffsetForLeaderEpochResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let log = self.led(
+            let partitions = topic.partitions.iter().map(|requested| {
+                let log = self.led_log(
                     broker,
                     &topic.topic,
-                    wanted.partition,
-                    wanted.current_leader_epoch,
+                    requested.partition,
+                    requested.current_leader_epoch,
                 );
-                let found = log.map(|log| log.end_of(wanted.leader_epoch));
+                let epoch_end = log.map(|log| log.end_of(requested.leader_epoch));
                 let (leader_epoch, end_offset) =
-                    found.ok().flatten().unwrap_or((LeaderEpoch::NONE, -1));
+                    epoch_end.ok().flatten().unwrap_or((LeaderEpoch::NONE, -1));
+
                 leader_epoch::EpochEndOffset {
-                    error_code: found.err().unwrap_or_default(),
-                    partition: wanted.partition,
+                    error_code: epoch_end.err().unwrap_or_default(),
+                    partition: requested.partition,
                     leader_epoch,
                     end_offset,
                 }
@@ -455,6 +493,7 @@ impl State {
                 topic: topic.topic,
             }
         });
+
         OffsetForLeaderEpochResponse {
             topics: topics.collect(),
             ..OffsetForLeaderEpochResponse::default()
@@ -468,7 +507,7 @@ impl State {
     ) -> DescribeProducersResponse {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|index| {
-                let log = self.led(broker, &topic.name, *index, LeaderEpoch::NONE);
+                let log = self.led_log(broker, &topic.name, *index, LeaderEpoch::NONE);
                 let known = log.iter().flat_map(|log| log.producers());
                 let known = known.map(|(id, known)| ProducerState {
                     producer_id: *id,
@@ -478,6 +517,7 @@ impl State {
                     coordinator_epoch: 0,
                     current_txn_start_offset: known.open_from.unwrap_or(-1),
                 });
+
                 PartitionResponse {
                     partition_index: *index,
                     active_producers: known.collect(),
@@ -490,6 +530,7 @@ impl State {
                 name: topic.name,
             }
         });
+
         DescribeProducersResponse {
             topics: topics.collect(),
             ..DescribeProducersResponse::default()

@@ -42,6 +42,9 @@ pub(super) const ALL_RIGHTS: i32 = 0x1ff8;
 const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
 
+/// The operation of IncrementalAlterConfigs that sets a value.
+const SET: i8 = 0;
+
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
@@ -135,9 +138,10 @@ impl State {
         if id.is_zero() {
             return Ok(Arc::clone(name));
         }
-        let found = self.topics.iter().find(|(_, topic)| topic.id == id);
-        let found = found.map(|(name, _)| Arc::clone(name));
-        found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+
+        let named = self.topics.iter().find(|(_, topic)| topic.id == id);
+        let (name, _) = named.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        Ok(Arc::clone(name))
     }
 
     pub(super) fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
@@ -145,11 +149,13 @@ impl State {
             Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
             None => self.topics.keys().map(|name| text(name)).collect(),
         };
+
         let topics = names.into_iter().map(|name| {
             let shown = MetadataResponseTopic::default().with_name(Some(name.clone()));
             let Some(topic) = self.topics.get(name.as_str()) else {
                 return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
             };
+
             let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect();
             let partitions = (0..).zip(&topic.partitions).map(|(index, partition)| {
                 let error = match partition.leader {
@@ -164,18 +170,18 @@ impl State {
                     .with_replica_nodes(ids(&partition.replicas))
                     .with_isr_nodes(ids(&partition.isr))
             });
-            let denied = self.create_denied.contains(name.as_str());
-            let rights = match request.include_topic_authorized_operations {
-                true if denied => ALL_RIGHTS & !CREATE,
-                true if self.denies_write(name.as_str(), TRUEMIRROR) => ALL_RIGHTS & !WRITE,
-                true => ALL_RIGHTS,
-                false => i32::MIN,
+
+            let rights = if request.include_topic_authorized_operations {
+                self.rights_on(name.as_str())
+            } else {
+                i32::MIN
             };
             shown
                 .with_topic_id(Uuid::from_bytes(topic.id.0))
                 .with_topic_authorized_operations(rights)
                 .with_partitions(partitions.collect())
         });
+
         let guest = self.guest.as_ref().filter(|guest| !guest.is_fenced);
         let guest = guest.map(|guest| (guest.id, guest.port));
         let brokers = self
@@ -189,11 +195,23 @@ impl State {
                 .with_host(self.name.into())
                 .with_port(port.into())
         });
+
         MetadataResponse::default()
             .with_cluster_id(Some(text(&self.cluster_id)))
             .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
             .with_topics(topics.collect())
+    }
+
+    /// The operations on a topic that truemirror is authorized for.
+    fn rights_on(&self, topic: &str) -> i32 {
+        if self.create_denied.contains(topic) {
+            ALL_RIGHTS & !CREATE
+        } else if self.denies_write(topic, TRUEMIRROR) {
+            ALL_RIGHTS & !WRITE
+        } else {
+            ALL_RIGHTS
+        }
     }
 
     pub(super) fn describe_cluster(
@@ -216,9 +234,11 @@ impl State {
                 .with_port(port.into())
                 .with_is_fenced(is_fenced)
         });
-        let rights = match self.create_denied.is_empty() {
-            true => ALL_RIGHTS,
-            false => ALL_RIGHTS & !CREATE,
+
+        let rights = if self.create_denied.is_empty() {
+            ALL_RIGHTS
+        } else {
+            ALL_RIGHTS & !CREATE
         };
         DescribeClusterResponse::default()
             .with_cluster_id(text(&self.cluster_id))
@@ -234,6 +254,7 @@ impl State {
         let none = Configs::new();
         let mut of_broker = broker_configs();
         of_broker.extend(self.cleaner_configs());
+
         let results = request.resources.into_iter().map(|resource| {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
@@ -247,10 +268,12 @@ impl State {
                 (BROKER_RESOURCE, _) => (&none, &of_broker),
                 _ => (&none, &none),
             };
+
             let keys = resource.configuration_keys.unwrap_or_default();
-            let is_wanted = |key: &str| keys.is_empty() || keys.iter().any(|one| **one == *key);
-            let wanted = defaults.iter().filter(|(key, _)| is_wanted(key));
-            let configs = wanted.map(|(key, default)| {
+            let is_requested =
+                |key: &str| keys.is_empty() || keys.iter().any(|named| **named == *key);
+            let requested = defaults.iter().filter(|(key, _)| is_requested(key));
+            let configs = requested.map(|(key, default)| {
                 let synonym = request.include_synonyms.then(|| {
                     DescribeConfigsSynonym::default()
                         .with_name(text(key))
@@ -283,18 +306,17 @@ impl State {
                 Some(topic) => {
                     for config in &resource.configs {
                         let key = config.name.to_string();
-                        match config
-                            .value
-                            .as_ref()
-                            .filter(|_| config.config_operation == 0)
-                        {
-                            Some(value) => topic.configs.insert(key, value.to_string()),
-                            None => topic.configs.remove(&key),
+                        match &config.value {
+                            Some(value) if config.config_operation == SET => {
+                                topic.configs.insert(key, value.to_string())
+                            }
+                            Some(_) | None => topic.configs.remove(&key),
                         };
                     }
                     ErrorCode::NONE
                 }
             };
+
             AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name)
@@ -309,8 +331,9 @@ impl State {
             let value = |value: Option<StrBytes>| value.unwrap().to_string();
             let own = new.configs.into_iter();
             let own: Configs = own
-                .map(|one| (one.name.to_string(), value(one.value)))
+                .map(|config| (config.name.to_string(), value(config.value)))
                 .collect();
+
             let refusal = if self.create_denied.contains(new.name.as_str()) {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED
             } else if self.topics.contains_key(new.name.as_str()) {
@@ -323,6 +346,7 @@ impl State {
             if !refusal.is_none() {
                 return result.with_error_code(refusal.0);
             }
+
             let in_force = self.defaults.iter().map(|(key, default)| {
                 CreatableTopicConfigs::default()
                     .with_name(text(key))
@@ -335,6 +359,7 @@ impl State {
             if request.validate_only {
                 return result;
             }
+
             let id = self.create_topic(&new.name, new.num_partitions.try_into().unwrap(), own);
             result.with_topic_id(Uuid::from_bytes(id.0))
         });
@@ -345,27 +370,27 @@ impl State {
         &mut self,
         request: CreatePartitionsRequest,
     ) -> CreatePartitionsResponse {
-        let results = request.topics.into_iter().map(|more| {
-            let count = usize::try_from(more.count).unwrap();
-            let code = match self.topics.get_mut(more.name.as_str()) {
+        let results = request.topics.into_iter().map(|requested| {
+            let count = usize::try_from(requested.count).unwrap();
+            let code = match self.topics.get_mut(requested.name.as_str()) {
                 None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Some(topic) if count <= topic.partitions.len() => ErrorCode::INVALID_PARTITIONS,
                 Some(_) if request.validate_only => ErrorCode::NONE,
                 Some(_) => {
-                    self.widen(&more.name, count);
+                    self.widen(&requested.name, count);
                     ErrorCode::NONE
                 }
             };
-            let result = CreatePartitionsTopicResult::default().with_name(more.name);
+            let result = CreatePartitionsTopicResult::default().with_name(requested.name);
             result.with_error_code(code.0)
         });
         CreatePartitionsResponse::default().with_results(results.collect())
     }
 
     pub(super) fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-        let results = request.topics.into_iter().map(|gone| {
-            let result = DeletableTopicResult::default().with_topic_id(gone.topic_id);
-            match self.name_of(&"".into(), TopicId(gone.topic_id.into_bytes())) {
+        let results = request.topics.into_iter().map(|requested| {
+            let result = DeletableTopicResult::default().with_topic_id(requested.topic_id);
+            match self.name_of(&"".into(), TopicId(requested.topic_id.into_bytes())) {
                 Ok(name) => {
                     self.delete_topic(&name);
                     self.destroyed.insert((name, Destruction::Deleted));

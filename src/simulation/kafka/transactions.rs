@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::describe_transactions_response::{
-    TopicData, {self as described},
-};
+use kafka_protocol::messages::describe_transactions_response::{self as described, TopicData};
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
@@ -24,7 +22,7 @@ fn transactional_id(producer: ProducerId) -> TransactionalId {
 impl State {
     /// The partitions in which each producer has a transaction open.
     fn open_transactions(&self) -> BTreeMap<ProducerId, Vec<TopicData>> {
-        let mut open = BTreeMap::<_, Vec<_>>::new();
+        let mut by_producer = BTreeMap::<_, Vec<_>>::new();
         for (name, topic) in &self.topics {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let producers = partition.log.producers().iter();
@@ -32,11 +30,11 @@ impl State {
                     let added = TopicData::default()
                         .with_topic(text(name))
                         .with_partitions(vec![index]);
-                    open.entry(ProducerId(id.0)).or_default().push(added);
+                    by_producer.entry(ProducerId(id.0)).or_default().push(added);
                 }
             }
         }
-        open
+        by_producer
     }
 
     /// Lists the producers in the filter, or without a filter those with an open transaction.
@@ -44,14 +42,14 @@ impl State {
         &self,
         request: ListTransactionsRequest,
     ) -> ListTransactionsResponse {
-        let open = self.open_transactions();
+        let by_producer = self.open_transactions();
         let mut producers = request.producer_id_filters;
         if producers.is_empty() {
-            producers.extend(open.keys());
+            producers.extend(by_producer.keys());
         }
 
         let states = producers.into_iter().map(|id| {
-            let state = if open.contains_key(&id) {
+            let state = if by_producer.contains_key(&id) {
                 "Ongoing"
             } else {
                 "CompleteCommit"
@@ -68,11 +66,13 @@ impl State {
         &self,
         request: DescribeTransactionsRequest,
     ) -> DescribeTransactionsResponse {
-        let open = self.open_transactions();
+        let by_producer = self.open_transactions();
         let states = request.transactional_ids.into_iter().map(|name| {
-            let found = open.iter().find(|(id, _)| transactional_id(**id) == name);
+            let ongoing = by_producer
+                .iter()
+                .find(|(id, _)| transactional_id(**id) == name);
             let state = described::TransactionState::default().with_transactional_id(name);
-            match found {
+            match ongoing {
                 Some((id, topics)) => state
                     .with_producer_id(*id)
                     .with_transaction_state("Ongoing".into())

@@ -29,6 +29,7 @@ pub(super) fn cluster(side: Side, neighbours: usize) -> Kafka {
         Side::Source => (Kafka::new("source", 9_092, 2), SOURCE_TOPIC_ID),
         Side::Destination => (Kafka::new("destination", 9_093, 2), DESTINATION_TOPIC_ID),
     };
+
     kafka.change(|state| {
         state.create_topic("t", 1 + neighbours, Configs::new());
         state.topics.get_mut("t").unwrap().id = id;
@@ -70,7 +71,9 @@ impl State {
     }
 
     pub(super) fn neighbours(&self) -> impl Iterator<Item = &Log> {
-        self.topics["t"].partitions[1..].iter().map(|one| &one.log)
+        self.topics["t"].partitions[1..]
+            .iter()
+            .map(|partition| &partition.log)
     }
 }
 
@@ -80,7 +83,7 @@ impl Log {
         &mut self,
         count: i64,
         is_there: impl Fn(i64) -> bool,
-        by: Option<ProducerId>,
+        producer: Option<ProducerId>,
     ) {
         let record = |offset| {
             let number = random::<u32>();
@@ -92,18 +95,21 @@ impl Log {
                 headers: Vec::new(),
             }
         };
+
         let records: Vec<_> = (0..count)
             .filter(|delta| is_there(*delta))
             .map(record)
             .collect();
+
         let mut options = BatchOptions::plain(Codec::None);
         options.last_offset_delta = Some(i32::try_from(count - 1).unwrap());
-        if let Some(producer_id) = by {
+        if let Some(producer_id) = producer {
             options.flags = BatchHeader::TRANSACTIONAL;
             options.base_sequence = 0;
             options.producer_id = producer_id;
             options.producer_epoch = ProducerEpoch(0);
         }
+
         self.append(&encode_batch(&records, 0, &options).unwrap());
     }
 
@@ -115,8 +121,8 @@ impl Log {
             .collect()
     }
 
-    pub(super) fn decide(&mut self, by: ProducerId, commits: bool) {
-        self.end_transaction((by, ProducerEpoch(0)), commits, TIME)
+    pub(super) fn decide(&mut self, producer: ProducerId, commits: bool) {
+        self.end_transaction(producer, ProducerEpoch(0), commits, TIME)
             .unwrap();
     }
 }

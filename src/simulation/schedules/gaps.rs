@@ -23,6 +23,7 @@ const BEGIN: Duration = Duration::from_secs(5);
 async fn schedule(world: &mut World) -> u32 {
     world.heal().await;
     world.exceptions.mirrored_from = Some(world.destination.state().log().end());
+
     let mut elections = 0;
     for _ in 0..world.rng.random_range(1..4) {
         // A new gap is joined with a recorded gap, which would hide its loss.
@@ -31,6 +32,7 @@ async fn schedule(world: &mut World) -> u32 {
         for _ in 0..world.rng.random_range(0..6) {
             elections += u32::from(world.disturb_fill().await);
         }
+
         if world.chance(20) {
             world.give_up_the_rest();
             world.end(TopicChange::Stop).await;
@@ -48,10 +50,12 @@ impl World {
             self.note("the destination's followers are slow");
             self.destination.change(|state| state.faults.slow = 100);
         }
+
         self.overtake(Self::write_plain).await;
         if self.chance(50) {
             self.write_plain();
         }
+
         let begun = Instant::now();
         while self.recorded().fill_stage == FillStage::None && begun.elapsed() < BEGIN {
             sleep(Duration::from_millis(10)).await;
@@ -63,6 +67,7 @@ impl World {
         let longest = if self.chance(30) { 2_000 } else { 100 };
         self.pause(longest).await;
         self.no_empty_record_is_shown();
+
         let destination = self.destination.clone();
         match self.rng.random_range(0..8) {
             0..3 => {
@@ -84,6 +89,7 @@ fn a_gap_that_is_filled_like_a_prefix_leaves_no_empty_record() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     let is_ordinary = seeds.end - seeds.start >= SCHEDULES;
     let elections = AtomicU32::new(0);
+
     seeds::assert_all_pass(seeds, |seed| {
         let _collecting = warnings::collect();
         seeds::run(seed, async {
@@ -91,6 +97,7 @@ fn a_gap_that_is_filled_like_a_prefix_leaves_no_empty_record() {
             elections.fetch_add(schedule(&mut world).await, Ordering::Relaxed);
         })
     });
+
     assert!(
         elections.into_inner() > 0 || !is_ordinary,
         "no election has hit a fill"

@@ -12,7 +12,6 @@
 
 mod clusters;
 mod gaps;
-
 mod process;
 mod promises;
 mod schedule;
@@ -60,10 +59,12 @@ impl World {
     async fn new(seed: u64, threshold: Option<Duration>) -> Self {
         warnings::take();
         truemirror_host::simulated::start();
+
         let mut rng = StdRng::seed_from_u64(seed);
         let neighbours = [0, 0, 1, 2][rng.random_range(0..4)];
         let source = cluster(Side::Source, neighbours);
         let destination = cluster(Side::Destination, neighbours);
+
         let states = Arc::new(States::default());
         let mut processes = Vec::new();
         for _ in 0..2 {
@@ -71,12 +72,14 @@ impl World {
             let process = Process::start(&source, &destination, &states, threshold, rng);
             processes.push(process);
         }
+
         let operator = states
             .topic
             .handle(Metrics::new("0").unwrap(), || (Duration::ZERO, true, true));
         let mirror = key().mirror;
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
+
         // The partition may have been added to a topic that consumers read.
         let is_added = rng.random_ratio(1, 4);
         let topic = TopicValue {
@@ -88,6 +91,7 @@ impl World {
         };
         let name = key().partition.topic;
         operator.remember_topic(mirror, name, topic).await.unwrap();
+
         let mut world = Self {
             rng,
             source,
@@ -101,6 +105,7 @@ impl World {
             begun: Instant::now(),
             story: format!("seed {seed}\n"),
         };
+
         for _ in 0..world.rng.random_range(0..8) {
             world.write();
         }
@@ -111,6 +116,7 @@ impl World {
         if !is_added {
             world.exceptions.prefix_end = world.source.state().log().start();
         }
+
         world.processes[0].assign(true);
         world
     }
@@ -132,7 +138,7 @@ impl World {
 
     /// An application writes to the source, or ends a transaction.
     fn write(&mut self) {
-        let by = self
+        let producer = self
             .chance(40)
             .then(|| ProducerId(self.rng.random_range(1..4)));
         let ends = self.chance(50);
@@ -140,16 +146,21 @@ impl World {
         let count = self.rng.random_range(1..6);
         let hole = if self.chance(30) { count / 2 } else { count };
         let is_shared = self.chance(60);
+
         let end = self.source.change(|state| {
             let partitions = &mut state.topics.get_mut("t").unwrap().partitions;
-            for other in partitions[1..].iter_mut().filter(|_| is_shared) {
-                other.log.write(count, |delta| delta != hole, None);
-            }
-            match by {
-                Some(by) if ends && state.log().open().contains(&by) => {
-                    state.log_mut().decide(by, commits);
+            if is_shared {
+                for other in &mut partitions[1..] {
+                    other.log.write(count, |delta| delta != hole, None);
                 }
-                _ => state.log_mut().write(count, |delta| delta != hole, by),
+            }
+            match producer {
+                Some(producer) if ends && state.log().open().contains(&producer) => {
+                    state.log_mut().decide(producer, commits);
+                }
+                _ => state
+                    .log_mut()
+                    .write(count, |delta| delta != hole, producer),
             }
             state.log().end()
         });
@@ -253,14 +264,14 @@ impl World {
 
     /// Something happens to a process.
     async fn disturb_process(&mut self) {
-        let at = self.rng.random_range(0..2);
+        let process = self.rng.random_range(0..2);
         match self.rng.random_range(0..7) {
-            0 => self.restart(at),
+            0 => self.restart(process),
             1 => {
-                self.note(format!("process {at} is frozen"));
-                self.processes[at].freeze(true);
+                self.note(format!("process {process} is frozen"));
+                self.processes[process].freeze(true);
             }
-            2 => self.thaw(at),
+            2 => self.thaw(process),
             3 => {
                 self.note("the group changes its mind");
                 let pause = Duration::from_millis(self.rng.random_range(0..60));
@@ -271,15 +282,15 @@ impl World {
         }
     }
 
-    fn restart(&mut self, at: usize) {
-        self.note(format!("process {at} is killed and started again"));
+    fn restart(&mut self, process: usize) {
+        self.note(format!("process {process} is killed and started again"));
         let rng = StdRng::seed_from_u64(self.rng.random());
         let source = &self.source;
         let destination = &self.destination;
         let new = Process::start(source, destination, &self.states, self.threshold, rng);
         self.only_owners_wrote();
-        drop(std::mem::replace(&mut self.processes[at], new));
-        self.processes[at].assign(at == self.owner);
+        drop(std::mem::replace(&mut self.processes[process], new));
+        self.processes[process].assign(process == self.owner);
     }
 
     fn lose_lease(&mut self) {
@@ -301,11 +312,11 @@ impl World {
         self.destination.change(|state| state.faults.denied = 0);
     }
 
-    fn thaw(&mut self, at: usize) {
-        if self.processes[at].freeze(false) {
-            self.note(format!("process {at} goes on"));
+    fn thaw(&mut self, process: usize) {
+        if self.processes[process].freeze(false) {
+            self.note(format!("process {process} goes on"));
         }
-        self.processes[at].assign(at == self.owner);
+        self.processes[process].assign(process == self.owner);
     }
 
     /// The group gives the partition to the other process: once the owner has released it, or when
@@ -336,9 +347,9 @@ impl World {
         self.destination.change(|state| state.faults.deposed = 40);
         for _ in 0..6 {
             self.source.change(|state| {
-                let by = ProducerId(9);
-                state.log_mut().write(1, |_| true, Some(by));
-                state.log_mut().decide(by, true);
+                let producer = ProducerId(9);
+                state.log_mut().write(1, |_| true, Some(producer));
+                state.log_mut().decide(producer, true);
             });
             self.pause(1_500).await;
         }
@@ -354,12 +365,14 @@ impl World {
         self.processes[from].freeze(true);
         self.processes[from].expire();
         sleep(Duration::from_secs(10)).await;
+
         self.rebalance(to);
         self.thaw(to);
         self.write_plain();
         sleep(Duration::from_secs(10)).await;
         self.retain();
         self.pause(40_000).await;
+
         self.note(format!("process {from} wakes up"));
         self.processes[from].freeze(false);
         self.pause(3_000).await;
@@ -385,12 +398,12 @@ impl World {
     /// An operator takes note of what the copy lacks, and has what is FAILED tried again.
     async fn recover(&mut self) {
         self.note("the operator says recover");
-        let found = self.recorded();
-        self.exceptions.noted_gaps.extend(found.doubts.gap);
-        let failed = found.state == PartitionState::Failed;
+        let recorded = self.recorded();
+        self.exceptions.noted_gaps.extend(recorded.doubts.gap);
+        let failed = recorded.state == PartitionState::Failed;
         let write = PartitionWrite {
-            state: failed.then_some(found.previous_state.retried_as()),
-            expected_state_epoch: Some(found.state_epoch),
+            state: failed.then_some(recorded.previous_state.retried_as()),
+            expected_state_epoch: Some(recorded.state_epoch),
             retry_attempt: failed.then_some(0),
             doubts: Some(DataLoss::default()),
             ..PartitionWrite::default()
@@ -429,6 +442,7 @@ impl World {
         for _ in 0..steps {
             let pause = if self.chance(20) { 6_000 } else { 300 };
             self.pause(pause).await;
+
             match self.rng.random_range(0..10) {
                 0..3 => self.write(),
                 3 if with_source && self.chance(30) => self.overtake(Self::write).await,
@@ -465,8 +479,8 @@ impl World {
         self.destination.revive();
         self.destination
             .change(|state| state.faults = Faults::default());
-        for at in 0..2 {
-            self.thaw(at);
+        for process in 0..2 {
+            self.thaw(process);
         }
         self.note("nothing disturbs the destination any more");
     }

@@ -45,39 +45,43 @@ impl World {
     }
 
     /// The difference between the partition and the wanted state, in words.
-    fn lacks(&self, wanted: PartitionState) -> Option<String> {
-        let wanted = match wanted {
+    fn lacks(&self, desired: PartitionState) -> Option<String> {
+        let desired = match desired {
             PartitionState::Mirroring if self.has_diverged() => PartitionState::Failed,
-            wanted => wanted,
+            desired => desired,
         };
-        let found = self.recorded();
-        if found.state != wanted {
-            return Some(format!("it is {found:?}, not {wanted}"));
+
+        let recorded = self.recorded();
+        if recorded.state != desired {
+            return Some(format!("it is {recorded:?}, not {desired}"));
         }
-        if wanted == PartitionState::Mirroring && found.fill_stage != FillStage::None {
-            return Some(format!("it still fills a gap: {found:?}"));
+        if desired == PartitionState::Mirroring && recorded.fill_stage != FillStage::None {
+            return Some(format!("it still fills a gap: {recorded:?}"));
         }
+
         let source = self.source.state();
         let destination = self.destination.state();
         let from = source.log();
         let to = destination.log();
         let mut neighbours = source.neighbours().zip(destination.neighbours());
-        if wanted == PartitionState::Mirroring
+        if desired == PartitionState::Mirroring
             && neighbours.any(|(from, to)| from.end() != to.high_watermark())
         {
             return Some("another partition lacks records".to_owned());
         }
+
         let more = to.high_watermark() - from.end();
-        let is_whole = match wanted {
+        let is_whole = match desired {
             // A pause begins wherever the copy is.
             PartitionState::Paused => true,
-            PartitionState::Failed => found.has_failed_for_good(),
+            PartitionState::Failed => recorded.has_failed_for_good(),
             // Each process that works on a stop may leave a control record behind the copy.
             PartitionState::Stopped => {
                 to.high_watermark() >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
             _ => more == 0 && to.start() >= from.start(),
         };
+
         let from = from.start()..from.end();
         let to = to.start()..to.high_watermark();
         (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
@@ -85,9 +89,9 @@ impl World {
 
     /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of
     /// MIRRORING.
-    pub(super) async fn settles(&mut self, wanted: PartitionState) {
+    pub(super) async fn settles(&mut self, desired: PartitionState) {
         let begun = Instant::now();
-        while let Some(lacks) = self.lacks(wanted) {
+        while let Some(lacks) = self.lacks(desired) {
             assert!(
                 begun.elapsed() < SETTLED,
                 "stands still: {lacks}\n{}",
@@ -96,10 +100,11 @@ impl World {
             self.no_empty_record_is_shown();
             sleep(Duration::from_millis(200)).await;
         }
-        self.note(format!("{wanted} after {:?}", begun.elapsed()));
+
+        self.note(format!("{desired} after {:?}", begun.elapsed()));
         self.no_empty_record_is_shown();
         self.compare();
-        if wanted == PartitionState::Stopped {
+        if desired == PartitionState::Stopped {
             self.missing_records_are_logged();
         }
         self.only_owners_wrote();
@@ -111,12 +116,18 @@ impl World {
         if self.exceptions.mirrored_from.is_none() {
             return;
         }
-        let found = self.recorded();
+
+        let recorded = self.recorded();
         let story = &self.story;
-        if found.fill_stage == FillStage::Prefix && found.state != PartitionState::Stopped {
+        if recorded.fill_stage == FillStage::Prefix && recorded.state != PartitionState::Stopped {
             return;
         }
-        assert_eq!(found.fill_stage, FillStage::None, "{found:?}\n{story}");
+
+        assert_eq!(
+            recorded.fill_stage,
+            FillStage::None,
+            "{recorded:?}\n{story}"
+        );
         let state = self.destination.state();
         let log = state.log();
         let mut shown = log.visible().split_off(&log.start()).into_iter();
@@ -151,6 +162,7 @@ impl World {
         let Some((missing, _)) = kept.find(|(offset, _)| !copied.contains_key(offset)) else {
             return;
         };
+
         let lines = warnings::take();
         let story = &self.story;
         let is_logged = lines.iter().any(|line| {
@@ -193,6 +205,7 @@ impl World {
         let copied = destination.log().visible();
         let exceptions = &self.exceptions;
         let story = &self.story;
+
         for (from, to) in source.neighbours().zip(destination.neighbours()) {
             let seen = from.visible();
             let copied = to.visible();
@@ -202,17 +215,20 @@ impl World {
                 "another partition has {copied:?}, the source {seen:?}\n{story}"
             );
         }
+
         if has_diverged {
             // No record of the new log may follow a record of the lost log.
             seen.retain(|offset, _| Some(offset) < exceptions.lost_tail.keys().next());
             seen.extend(exceptions.lost_tail.clone());
         }
+
         let mut gaps = exceptions.noted_gaps.clone();
         gaps.extend(self.recorded().doubts.gap);
         assert!(
             gaps.iter().all(|(from, _)| *from >= exceptions.prefix_end),
             "the prefix was taken for a gap: {gaps:?}\n{story}"
         );
+
         for offset in 0..destination.log().end() {
             let seen = seen.get(&offset);
             let copied = copied.get(&offset);
@@ -233,6 +249,7 @@ impl World {
                 }
                 Some(_) => false,
             };
+
             assert!(
                 seen == copied || is_excepted,
                 "offset {offset} has {copied:?}, the source {seen:?}; gaps: {gaps:?}\n{story}"

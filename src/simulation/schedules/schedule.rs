@@ -26,6 +26,7 @@ async fn schedule(world: &mut World) {
         world.give_up_the_rest();
         return world.end(TopicChange::Stop).await;
     }
+
     let steps = world.rng.random_range(0..24);
     world.inject_faults(steps, true).await;
     world.heal().await;
@@ -39,15 +40,18 @@ async fn schedule(world: &mut World) {
         world.halt().await;
         world.heal().await;
     }
+
     if world.chance(10) {
         return world.stop_cleanly().await;
     }
     if world.chance(5) {
         return world.stop_beside_frozen_owner().await;
     }
-    let change = match world.chance(30) {
-        true => TopicChange::Pause,
-        false => TopicChange::Stop,
+
+    let change = if world.chance(30) {
+        TopicChange::Pause
+    } else {
+        TopicChange::Stop
     };
     if world.chance(25) {
         world.lose_tail().await;
@@ -55,6 +59,7 @@ async fn schedule(world: &mut World) {
         world.give_up_the_rest();
         return world.end(TopicChange::Stop).await;
     }
+
     if world.chance(30) {
         world.overtake(World::write).await;
     }
@@ -91,10 +96,12 @@ impl World {
 
     /// A cluster is away for two minutes.
     async fn halt(&mut self) {
-        let (side, cluster) = match self.chance(50) {
-            true => (Side::Source, self.source.clone()),
-            false => (Side::Destination, self.destination.clone()),
+        let (side, cluster) = if self.chance(50) {
+            (Side::Source, self.source.clone())
+        } else {
+            (Side::Destination, self.destination.clone())
         };
+
         self.note(format!("the {side} is away"));
         warnings::take();
         cluster.die();
@@ -139,9 +146,11 @@ impl World {
             let steps = self.rng.random_range(0..8);
             self.inject_faults(steps, false).await;
         }
+
         for _ in 0..self.rng.random_range(0..8) {
             self.write();
         }
+
         self.pause(1_000).await;
         self.note("the source dies");
         self.source.die();
@@ -155,6 +164,7 @@ impl World {
         self.write_plain();
         let end = self.source.state().log().end();
         self.settles(PartitionState::Mirroring).await;
+
         if self.chance(50) {
             self.note("the destination dies");
             self.destination.die();
@@ -163,6 +173,7 @@ impl World {
             self.write_plain();
             self.pause(300).await;
         }
+
         self.note(format!("the source loses its records from {end} on"));
         let is_election = self.chance(50);
         self.exceptions.lost_tail = self.source.change(|state| {
@@ -171,6 +182,7 @@ impl World {
             state.has_lost_epochs = !is_election;
             lost
         });
+
         if is_election {
             self.note("another broker leads at the source");
             self.source.elect();
@@ -178,16 +190,18 @@ impl World {
                 self.write_plain();
             }
         }
+
         self.pause(2_000).await;
         self.calm_here();
     }
 
     /// The operator pauses or stops, while the destination and the processes are disturbed.
     pub(super) async fn end(&mut self, change: TopicChange) {
-        let wanted = match change {
+        let desired = match change {
             TopicChange::Pause => PartitionState::Paused,
             _ => PartitionState::Stopped,
         };
+
         if self.chance(25) {
             self.lose_lease();
         }
@@ -195,6 +209,7 @@ impl World {
         if self.recorded().doubts.gap.is_some() && self.chance(70) {
             self.recover_during_writes().await;
         }
+
         // A new owner would hide that this owner stands still.
         let most = if self.chance(40) { 1 } else { 6 };
         for _ in 0..self.rng.random_range(0..most) {
@@ -206,11 +221,12 @@ impl World {
                 self.disturb(&destination, Side::Destination);
             }
         }
+
         let longest = if self.chance(30) { 4_000 } else { 400 };
         self.pause(longest).await;
         self.calm_here();
-        self.settles(wanted).await;
-        if wanted == PartitionState::Stopped {
+        self.settles(desired).await;
+        if desired == PartitionState::Stopped {
             self.write_after_stop().await;
         }
     }

@@ -8,9 +8,7 @@ use super::Operator;
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::world::World;
-use crate::network::{
-    Cut, {self},
-};
+use crate::network::{self, Cut};
 
 impl<'w> Operator<'w> {
     pub(in crate::journey) async fn lose_paths(world: &'w World) {
@@ -19,12 +17,14 @@ impl<'w> Operator<'w> {
         let mirror = &world.mirrors[0];
         let mut hosts = mirror.borrow_mut().use_three_hosts();
         hosts.rotate_left(below(3));
+
         operator.begin();
         world.mirrors[1].borrow_mut().is_installed = true;
         if chance(15) {
             cut(world, hosts);
         }
         Box::pin(operator.start_mirrors()).await;
+
         for _ in 0..=below(3) {
             if chance(20) {
                 info!("all paths are back");
@@ -33,6 +33,7 @@ impl<'w> Operator<'w> {
             cut(world, hosts);
             sleep(millis_below(one_of(&[1_000, 20_000]))).await;
         }
+
         if chance(60) {
             Box::pin(operator.await_equal_copies()).await;
             operator
@@ -41,10 +42,12 @@ impl<'w> Operator<'w> {
                 })
                 .await;
         }
+
         let repairs = mirror.borrow().settings().on_divergence != "fail";
-        match repairs && chance(50) {
-            true => Box::pin(operator.lose_active_cluster()).await,
-            false => Box::pin(operator.switch()).await,
+        if repairs && chance(50) {
+            Box::pin(operator.lose_active_cluster()).await;
+        } else {
+            Box::pin(operator.switch()).await;
         }
         Box::pin(operator.await_equal_copies()).await;
     }
@@ -61,6 +64,7 @@ fn cut(world: &World, hosts: [u16; 3]) {
         2 => vec![(host, one_of(&hosts))],
         _ => hosts.map(|from| (from, host)).into(),
     };
+
     info!(?paths, ?kind, "a path is cut");
     network::change(|cuts| {
         cuts.extend(

@@ -108,9 +108,9 @@ impl<'w> Operator<'w> {
         let events = self.world.events.get();
         loop {
             match check().await {
-                Ok(found) => {
+                Ok(value) => {
                     self.world.events.set(events);
-                    return found;
+                    return value;
                 }
                 Err(fault) if begun.elapsed() > STEP_LIMIT * 2 => panic!("{fault}"),
                 Err(_) if begun.elapsed() > STEP_LIMIT => self.world.events.set(Events::None),
@@ -130,10 +130,10 @@ impl<'w> Operator<'w> {
         self.until(async || {
             let running = mirror.borrow().command(words);
             let outcome = running.await;
-            match is_expected(&outcome) {
-                true => Ok(outcome),
-                false => Err(format!("a command fails: {words}: {outcome:?}")),
+            if !is_expected(&outcome) {
+                return Err(format!("a command fails: {words}: {outcome:?}"));
             }
+            Ok(outcome)
         })
         .await
     }
@@ -161,6 +161,7 @@ impl<'w> Operator<'w> {
             let destination = mirror.borrow().destination.clone();
             destination.state().destroyed.clear();
             let has_obstacle = self.may_differ && chance(10) && self.put_obstacle(mirror);
+
             // Retention and compaction between a plan and its run would outdate the plan.
             let is_quiet = chance(50);
             self.world
@@ -170,17 +171,20 @@ impl<'w> Operator<'w> {
                 mirror = mirror.borrow().name,
                 is_quiet, "the operator starts a mirror"
             );
+
             let policy = mirror.borrow().settings().on_divergence;
             let planned_logs = self.check(mirror, |pair| pair.source_logs());
             let planning = mirror.borrow().plan();
             let mut announced = Announcements::of_plan(&planning.await);
             mirror.borrow_mut().is_installed = true;
             self.await_mirroring(mirror, &mut announced).await;
+
             let destroyed = destination.state().destroyed.clone();
             assert!(
                 self.may_differ || destroyed.is_empty(),
                 "a way back without a difference destroys records: {destroyed:?}"
             );
+
             // An upload of an earlier round is an obstacle too. The operator has then changed the
             // policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
@@ -189,6 +193,7 @@ impl<'w> Operator<'w> {
                 !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
                 "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
             );
+
             self.assert_nothing_is_lost();
             destination.state().create_denied.clear();
             // The next mirror of the chain must not find a source that is still catching up.
@@ -207,6 +212,7 @@ impl<'w> Operator<'w> {
         if mirror.settings().on_divergence == "truncate" {
             return self.world.upload(&mirror.destination);
         }
+
         let mut state = mirror.destination.state();
         state.create_denied = state.topics.keys().cloned().collect();
         info!(
@@ -232,6 +238,7 @@ impl<'w> Operator<'w> {
             let recovering = mirror.borrow().command("recover --all --yes");
             recovering.await;
         }
+
         if reason.contains("lacks Create") {
             let destination = mirror.borrow().destination.clone();
             let mut state = destination.state();
@@ -246,6 +253,7 @@ impl<'w> Operator<'w> {
             state.create_denied.clear();
             return;
         }
+
         if !reason.contains("cannot be cut") {
             return;
         }
@@ -253,6 +261,7 @@ impl<'w> Operator<'w> {
             reason.contains("recreate"),
             "the reason has no remedy: {reason}"
         );
+
         mirror
             .borrow_mut()
             .configure(|settings| settings.on_divergence = "recreate");
@@ -264,16 +273,18 @@ impl<'w> Operator<'w> {
     /// Waits until each partition of the applications is MIRRORING. Starts the topics that an
     /// earlier failover has stopped, unless the mirror has a pair.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
-        let wanted = self.world.applications.borrow().partitions();
+        let partitions = self.world.applications.borrow().partitions();
         self.until(async || {
             let rows = self.describe(mirror).await;
             let is_stopped = |row: &Value| {
                 row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
             };
+
             let has_pair = mirror.borrow().settings().has_pair;
-            let needs_start = match has_pair {
-                true => self.may_differ && self.has_undecided_topic(mirror).await,
-                false => rows.iter().any(is_stopped),
+            let needs_start = if has_pair {
+                self.may_differ && self.has_undecided_topic(mirror).await
+            } else {
+                rows.iter().any(is_stopped)
             };
             if needs_start {
                 let previewing = mirror.borrow().command("start --all --dry-run");
@@ -284,12 +295,13 @@ impl<'w> Operator<'w> {
                     starting.await;
                 }
             }
+
             self.remove_obstacles(mirror, &rows).await;
-            for partition in &wanted {
-                let is_it = |row: &&Value| {
+            for partition in &partitions {
+                let is_of_partition = |row: &&Value| {
                     row["topic"] == *partition.topic && row["partition"] == partition.partition
                 };
-                match rows.iter().find(is_it) {
+                match rows.iter().find(is_of_partition) {
                     Some(row) if row["state"] == "MIRRORING" && !is_stopped(row) => {}
                     Some(row) => {
                         return Err(format!(
@@ -322,6 +334,7 @@ impl<'w> Operator<'w> {
             "truncate" => may_recreate || !self.world.has_uploads(),
             policy => policy == "recreate" && may_recreate,
         };
+
         if is_repaired && settings.rescue && chance(20) {
             self.world.applications.borrow_mut().end_transactions();
             self.world.lose_tail(&self.world.clusters[self.active]);
@@ -338,6 +351,7 @@ impl<'w> Operator<'w> {
                     .configure(|settings| settings.include = include);
                 sleep(millis_below(6_000)).await;
             }
+
             let rows = self.describe(mirror).await;
             assert!(
                 rows.iter().all(|row| row["desiredState"] != "STOPPED"),
@@ -354,6 +368,7 @@ impl<'w> Operator<'w> {
         info!("the operator waits for equal copies");
         self.world.applications.borrow_mut().end_transactions();
         let events = self.world.events.replace(Events::None);
+
         for mirror in self.chain() {
             self.until(async || {
                 let equal = self.check(mirror, |pair| pair.has_equal_records());
@@ -389,6 +404,7 @@ impl<'w> Operator<'w> {
             ]),
         };
         info!(?failover, "the operator fails over");
+
         let (last, others) = chain.split_last().unwrap();
         match failover {
             Failover::Planned => self.await_equal_copies().await,
@@ -398,6 +414,7 @@ impl<'w> Operator<'w> {
                 sleep(millis_below(3_000)).await;
             }
         }
+
         let is_exact =
             failover == Failover::Planned || (failover == Failover::Hasty && !self.may_differ);
         if failover != Failover::Planned {
@@ -405,11 +422,13 @@ impl<'w> Operator<'w> {
         }
         let crashes =
             failover == Failover::Unplanned || (failover == Failover::Paused && chance(50));
+
         self.world.applications.borrow_mut().stop(crashes);
         self.may_differ |= self.world.applications.borrow().has_open_transaction();
         // The retention of a stopped cluster in the middle can remove records that the end of the
         // chain lacks.
         self.may_differ |= !others.is_empty() && self.world.has_retention();
+
         if failover == Failover::Unplanned {
             self.lose_sources(&chain).await;
             self.stop(last, false).await;
@@ -422,12 +441,14 @@ impl<'w> Operator<'w> {
                 self.may_differ |= !is_exact && self.check(mirror, |pair| pair.lacks_offsets());
             }
         }
+
         self.active = (self.active + chain.len()) % self.world.clusters.len();
         self.world
             .applications
             .borrow_mut()
             .start_at(&self.world.clusters[self.active]);
         sleep(millis_below(4_000)).await;
+
         if failover == Failover::Unplanned {
             self.return_sources(&chain).await;
             for mirror in others {
@@ -437,6 +458,7 @@ impl<'w> Operator<'w> {
             }
             self.may_differ = true;
         }
+
         chain[0].borrow().source.change(abort_open_transactions);
         for mirror in chain {
             if mirror.borrow().is_installed && chance(30) {
@@ -495,6 +517,7 @@ impl<'w> Operator<'w> {
             let beside = self.beside(&source);
             beside.borrow_mut().kill_all();
             source.change(abort_open_transactions);
+
             let has_pair = beside.borrow().settings().has_pair;
             match below(10) {
                 0 if self.world.neighbour.is_none() && !has_pair => {
@@ -504,6 +527,7 @@ impl<'w> Operator<'w> {
                 1 | 2 => self.world.lose_tail(&source),
                 _ => {}
             }
+
             info!(cluster = source.state().name, "a cluster returns");
             source.start();
         }
@@ -517,9 +541,11 @@ impl<'w> Operator<'w> {
                 Ok(true) | Err(OperateError::AboveLimit(_) | OperateError::NoTopic { .. })
             )
         };
+
         let forecast = self
             .command(mirror, "stop --all --dry-run --max-loss 0", has_verdict)
             .await;
+
         let logged = self.world.story.len();
         self.command(mirror, "stop --all --yes", Outcome::is_done)
             .await;
@@ -534,6 +560,7 @@ impl<'w> Operator<'w> {
             }
         })
         .await;
+
         let lost: Numbers = self.check(mirror, |pair| pair.missing());
         let log = self.world.story.since(logged);
         let is_warned = log
@@ -545,6 +572,7 @@ impl<'w> Operator<'w> {
             self.check(mirror, |pair| pair.has_equal_offsets())
                 .unwrap_or_else(|fault| panic!("after a stop {fault}"));
         }
+
         if lost.is_empty() {
             return;
         }
@@ -561,6 +589,7 @@ impl<'w> Operator<'w> {
                 .any(|line| line.contains("WARN") && line.contains("missing_offsets")),
             "a stop loses records without a WARN: {lost:?}"
         );
+
         self.may_differ = true;
         if !mirror.borrow().settings().rescue {
             self.world.applications.borrow_mut().expire(lost);
@@ -575,6 +604,7 @@ impl<'w> Operator<'w> {
             outcome.is_done() || format!("{outcome:?}").contains("UNKNOWN_CLUSTER_MIRROR")
         };
         self.command(mirror, "delete", is_gone).await;
+
         sleep(POLL * 4).await;
         let mut mirror = mirror.borrow_mut();
         mirror.is_installed = false;

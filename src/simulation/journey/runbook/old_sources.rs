@@ -44,6 +44,7 @@ impl<'w> Operator<'w> {
         operator.begin_old().await;
         let planning = operator.first().borrow().plan();
         planning.await;
+
         for phase in [Phase::FirstCopy, Phase::Outage] {
             let has_reader = phase == Phase::Outage && chance(30);
             if phase == Phase::Outage {
@@ -59,6 +60,7 @@ impl<'w> Operator<'w> {
                 return ways;
             }
         }
+
         world.clusters[1].state().groups.remove(READER);
         // The way back must take the filled logs for equal, because the policy is "fail".
         Box::pin(operator.fail_over()).await;
@@ -98,6 +100,7 @@ impl<'w> Operator<'w> {
             applications.start_at(&self.world.clusters[0]);
             applications.partitions()
         };
+
         let far = if self.method() == "takeover" { FAR } else { 70 };
         for partition in &partitions {
             if self.policy_has(partition, "delete") && chance(70) {
@@ -125,6 +128,7 @@ impl<'w> Operator<'w> {
         let count = one_of(&[1, 4, 8, 12]);
         let times = below(8);
         let begun_ms = source.state().now_ms();
+
         for left in (0..count).rev() {
             let time = match times {
                 0 => begun_ms,
@@ -138,6 +142,7 @@ impl<'w> Operator<'w> {
             // A broker rolls its segments by the times of the records.
             sleep(Duration::from_millis(10)).await;
         }
+
         // This leaves holes inside of batches, and batches without records.
         if self.policy_has(partition, "compact") && chance(30) {
             let young = source.state().young(&partition.topic);
@@ -155,6 +160,7 @@ impl<'w> Operator<'w> {
         self.first().borrow_mut().is_installed = false;
         self.first().borrow_mut().kill_all();
         self.world.applications.borrow_mut().end_transactions();
+
         let partitions = self.world.applications.borrow().partitions();
         for partition in &partitions {
             if self.policy_has(partition, "delete") && chance(70) {
@@ -164,11 +170,14 @@ impl<'w> Operator<'w> {
                 self.write_past(partition).await;
             }
         }
+
         if has_reader {
             let mut destination = self.world.clusters[1].state();
             let group = destination.group(READER);
             group.has_consumers = true;
-            let commits = partitions.into_iter().map(|one| (one, Commit::default()));
+            let commits = partitions
+                .into_iter()
+                .map(|partition| (partition, Commit::default()));
             group.offsets.extend(commits);
         }
     }
@@ -182,6 +191,7 @@ impl<'w> Operator<'w> {
         let ends = self.check(mirror, |pair| pair.source_ends());
         world.events.set(one_of(&[Events::Kills, Events::All]));
         mirror.borrow_mut().is_installed = true;
+
         let is_stuck = destination.state().cleaner == Some(Cleaner::Stuck);
         match below(10) {
             _ if is_stuck => Box::pin(self.repair_cleaner()).await,
@@ -196,6 +206,7 @@ impl<'w> Operator<'w> {
             }
             _ => {}
         }
+
         self.until(async || self.check(mirror, |pair| pair.has_reached(&ends)))
             .await;
         // From here on each partition has been MIRRORING, so no later stop may leave a prefix.
@@ -214,12 +225,15 @@ impl<'w> Operator<'w> {
         if chance(40) {
             self.lose_sources(&[mirror]).await;
         }
+
         self.stop(mirror, false).await;
         self.check(mirror, |pair| pair.has_first_records())
             .unwrap_or_else(|fault| panic!("after a stop {fault}"));
-        self.until(async || match destination.state().has_guest_replica() {
-            true => Err("a stopped partition has a replica on truemirror".to_owned()),
-            false => Ok(()),
+        self.until(async || {
+            if destination.state().has_guest_replica() {
+                return Err("a stopped partition has a replica on truemirror".to_owned());
+            }
+            Ok(())
         })
         .await;
     }
@@ -230,27 +244,32 @@ impl<'w> Operator<'w> {
         let world = self.world;
         let destination = &self.world.clusters[1];
         sleep(Duration::from_secs(30)).await;
+
         // The source can die at any moment of a fill.
         let committed = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
         self.until(async || {
             let copied = destination.state().group(GROUPS[0]).offsets.clone();
-            let lacking = committed.keys().find(|one| !copied.contains_key(one));
-            lacking.map_or(Ok(()), |one| {
-                Err(format!("a group gets no offset during a fill: {one}"))
+            let lacking = committed
+                .keys()
+                .find(|partition| !copied.contains_key(partition));
+            lacking.map_or(Ok(()), |partition| {
+                Err(format!("a group gets no offset during a fill: {partition}"))
             })
         })
         .await;
+
         if chance(40) {
             let events = world.events.replace(Events::None);
             sleep(STUCK).await;
+
             let story = world.story.since(0);
             let is_warning = |line: &str| line.contains("WARN") && line.contains("cleaner");
             for row in self.describe(self.first()).await {
                 let topic = row["topic"].as_str().unwrap();
                 let index = i32::try_from(row["partition"].as_i64().unwrap()).unwrap();
                 let mut state = destination.state();
-                let found = state.partition(topic, index);
-                if found.is_ok_and(|found| found.log.first_without_key().is_some()) {
+                let partition = state.partition(topic, index);
+                if partition.is_ok_and(|partition| partition.log.first_without_key().is_some()) {
                     assert!(
                         row["state"] == "LOG_TRUNCATION" && reason(&row).contains("cleaner"),
                         "the reason does not name a stuck cleaner: {row}"
@@ -260,6 +279,7 @@ impl<'w> Operator<'w> {
             }
             world.events.set(events);
         }
+
         info!("the operator repairs the cleaner");
         destination.state().cleaner = Some(Cleaner::On);
     }

@@ -12,14 +12,10 @@ pub(super) const KEYS: &str =
     "acls.include = ['TOPIC;t.*;*;*;User:reader.*']\npolicy.fence_standby = true";
 
 /// The word behind `flag`.
-fn behind<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
-    Some(
-        text.split_once(flag)?
-            .1
-            .split(' ')
-            .next()?
-            .trim_matches(['\'', '"', ',', ';']),
-    )
+fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
+    let (_, rest) = text.split_once(flag)?;
+    let word = rest.split(' ').next()?;
+    Some(word.trim_matches(['\'', '"', ',', ';']))
 }
 
 impl Operator<'_> {
@@ -35,7 +31,8 @@ impl Operator<'_> {
         let outcome = running.await;
         let status: Value = serde_json::from_str(&outcome.output)
             .map_err(|_| format!("status fails: {outcome:?}"))?;
-        let mut open = Vec::new();
+
+        let mut findings = Vec::new();
         for (side, verdict) in status["mirrors"].as_array().unwrap().iter().enumerate() {
             for finding in verdict["findings"].as_array().unwrap() {
                 let text = format!(
@@ -44,34 +41,28 @@ impl Operator<'_> {
                     finding["remedy"].as_str().unwrap()
                 );
                 info!(side, text, "status");
-                if let Some(topics) = behind(
-                    &text,
-                    &format!(
-                        "truemirror recover --mirror {} --topics ",
-                        verdict["mirror"].as_str().unwrap()
-                    ),
-                ) {
+
+                let mirror = verdict["mirror"].as_str().unwrap();
+                let recover = format!("truemirror recover --mirror {mirror} --topics ");
+                if let Some(topics) = word_after(&text, &recover) {
                     self.try_once(side, &format!("recover --yes --topics {topics}"))
                         .await;
                 }
-                for topic in finding["topics"]
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .filter_map(Value::as_str)
-                {
+                let topics = finding["topics"].as_array().unwrap();
+                for topic in topics.iter().filter_map(Value::as_str) {
                     self.decide(&text, topic, side, side_of(topic)).await;
                 }
-                if let Some(id) = behind(&text, "cluster_id = ") {
+                if let Some(id) = word_after(&text, "cluster_id = ") {
                     self.accept_cluster(id);
                 }
-                open.push(text);
+                findings.push(text);
             }
         }
+
         outcome
             .is_done()
             .then_some(())
-            .ok_or_else(|| format!("the pair is not ready: {open:?}"))
+            .ok_or_else(|| format!("the pair is not ready: {findings:?}"))
     }
 
     async fn try_once(&self, side: usize, words: &str) {
@@ -81,7 +72,7 @@ impl Operator<'_> {
 
     /// A remedy can ask which cluster has the original.
     async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
-        let named = behind(text, "--bootstrap-server ")
+        let named = word_after(text, "--bootstrap-server ")
             .map(|address| usize::from(address.starts_with('b')));
         if text.contains("--remove --force --deny-principal 'User:*'")
             && text.contains(&format!("--topic {topic}"))
@@ -92,18 +83,23 @@ impl Operator<'_> {
                 .acls
                 .remove(&rule(&topic.into()));
         }
-        let deletes_at = named.filter(|_| text.contains("--delete"));
+
+        let deletes_at = if text.contains("--delete") {
+            named
+        } else {
+            None
+        };
         let original = used_at.or_else(|| deletes_at.is_none().then_some(side));
-        if let Some(side) = original.filter(|side| {
-            text.contains(&format!(
-                "truemirror start --mirror {}",
-                self.world.mirrors[*side].borrow().name
-            ))
-        }) {
+        let names_start = |side: &usize| {
+            let mirror = &self.world.mirrors[*side].borrow().name;
+            text.contains(&format!("truemirror start --mirror {mirror}"))
+        };
+        if let Some(side) = original.filter(names_start) {
             self.try_once(side, &format!("start --yes --topics {topic}"))
                 .await;
-        } else if let Some(used_at) =
-            used_at.filter(|_| used_at == deletes_at && text.contains("add the partitions at"))
+        } else if let Some(used_at) = used_at
+            && deletes_at == Some(used_at)
+            && text.contains("add the partitions at")
         {
             let count = self.world.clusters[used_at].state().topics[topic]
                 .partitions

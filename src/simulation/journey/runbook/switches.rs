@@ -45,6 +45,7 @@ impl<'w> Operator<'w> {
         operator.standby().borrow_mut().is_installed = chance(50);
         Box::pin(operator.start_mirrors()).await;
         operator.standby().borrow_mut().is_installed = true;
+
         for _ in 0..2 + below(2) {
             Box::pin(operator.watch_pair()).await;
             let repairs = operator.copying().borrow().settings().on_divergence != "fail";
@@ -57,6 +58,7 @@ impl<'w> Operator<'w> {
             }
             Box::pin(operator.switch()).await;
         }
+
         Box::pin(operator.await_equal_copies()).await;
         Box::pin(operator.check_standby()).await;
         if chance(50) {
@@ -113,6 +115,7 @@ impl<'w> Operator<'w> {
                 "an alarm has no forgotten producer: {row}"
             );
         }
+
         let story = self.world.story.since(0);
         let alarm = story.lines().find(|line| {
             line.contains("WARN")
@@ -120,6 +123,7 @@ impl<'w> Operator<'w> {
                 && (line.contains("the source got") || line.contains("the source has got"))
         });
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
+
         self.check(standby, |pair| pair.has_first_configs())
             .unwrap_or_else(|fault| panic!("at the active cluster {fault}"));
         let sentence = format!("The active cluster is {}", active.bootstrap_servers()[0]);
@@ -174,9 +178,11 @@ impl<'w> Operator<'w> {
         self.lose_sources(&[mirror]).await;
         self.stop(mirror, false).await;
         self.give_up_unsaved(mirror, mirror);
+
         self.move_applications();
         self.may_differ = true;
         sleep(millis_below(4_000)).await;
+
         // The operator can read the plan before the processes beside the old source start again.
         let reads_plan = chance(50);
         self.copying().borrow_mut().is_installed = !reads_plan;
@@ -215,12 +221,12 @@ impl<'w> Operator<'w> {
     /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
     async fn await_former_state(&self) {
         let source = self.clusters().0;
-        self.until(
-            async || match self.denials(source, APPLICATIONS).contains(&true) {
-                true => Err("a switch has given up, and its fence stays".to_owned()),
-                false => Ok(()),
-            },
-        )
+        self.until(async || {
+            if self.denials(source, APPLICATIONS).contains(&true) {
+                return Err("a switch has given up, and its fence stays".to_owned());
+            }
+            Ok(())
+        })
         .await;
         self.await_mirroring(self.copying(), &mut Announcements::default())
             .await;
@@ -233,10 +239,10 @@ impl<'w> Operator<'w> {
             let story = self.world.story.since(logged);
             let is_remedy = |line: &str| line.contains("WARN") && line.contains("--remove");
             let stays = self.denials(cluster, TRUEMIRROR).contains(&true);
-            match stays && !story.lines().any(is_remedy) {
-                true => Err("a fence stays without a WARN and its remedy".to_owned()),
-                false => Ok(()),
+            if stays && !story.lines().any(is_remedy) {
+                return Err("a fence stays without a WARN and its remedy".to_owned());
             }
+            Ok(())
         })
         .await;
     }
@@ -249,6 +255,7 @@ impl<'w> Operator<'w> {
         let victim =
             chance(50).then(|| one_of(&[Victim::Command, Victim::Process, Victim::Source]));
         info!(fences, ?victim, "the operator switches");
+
         for cluster in &world.clusters {
             cluster.state().destroyed.clear();
         }
@@ -257,6 +264,7 @@ impl<'w> Operator<'w> {
         world.may_grow.set(false);
         world.applications.borrow_mut().follow_commits();
         let logged = world.story.len();
+
         let producing = async {
             if !fences {
                 self.write_steadily(millis_below(3_000)).await;
@@ -265,6 +273,7 @@ impl<'w> Operator<'w> {
         };
         join(Box::pin(self.repeat_switch(fences, victim)), producing).await;
         self.stop_applications();
+
         self.check_switched();
         self.await_remedy_for_fence(source, logged).await;
         let fenced = self.denials(source, APPLICATIONS);
@@ -272,6 +281,7 @@ impl<'w> Operator<'w> {
             fenced.iter().all(|is_denied| *is_denied == fences),
             "after a switch with fences={fences}, the source denies writes: {fenced:?}"
         );
+
         self.move_applications();
         Box::pin(self.await_turn()).await;
         assert_eq!(
@@ -279,6 +289,7 @@ impl<'w> Operator<'w> {
             fenced,
             "the way back does not keep the fence"
         );
+
         for cluster in [source, destination] {
             let destroyed = cluster.state().destroyed.clone();
             assert!(
@@ -301,6 +312,7 @@ impl<'w> Operator<'w> {
         let words = format!("switch --all --yes --timeout 20s{flag}");
         let mut outcome = Box::pin(self.switch_and_kill(&words, victim)).await;
         let mut failures = 0;
+
         self.until(async || {
             let ended = match outcome.take() {
                 Some(ended) => ended,
@@ -315,6 +327,7 @@ impl<'w> Operator<'w> {
             if has_given_up(&ended) {
                 Box::pin(self.await_former_state()).await;
             }
+
             // A long transaction can refuse a switch again and again.
             failures += 1;
             if failures == 3 {
@@ -334,6 +347,7 @@ impl<'w> Operator<'w> {
         let Some(victim) = victim else {
             return Some(running.await);
         };
+
         // Each step writes the state topic, so this hits the short steps too.
         let last = destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
         let moment = async {
@@ -343,10 +357,12 @@ impl<'w> Operator<'w> {
                 .await;
             sleep(millis_below(one_of(&[1, 10, 300]))).await;
         };
+
         tokio::select! {
             outcome = &mut running => return Some(outcome),
             () = moment => {}
         }
+
         match victim {
             Victim::Command => {
                 info!("the command is killed");
@@ -394,6 +410,7 @@ impl<'w> Operator<'w> {
             !is_clean || !story.contains("has not recorded the end of the copy"),
             "a switch stops before the state topic has the ends of the copies"
         );
+
         self.check(self.copying(), |pair| {
             let lost = pair.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
@@ -414,11 +431,13 @@ impl<'w> Operator<'w> {
         if old.state().denies_write(&partition.topic, APPLICATIONS) {
             return;
         }
+
         world.events.set(Events::None);
         world.applications.borrow_mut().end_transactions();
         // Killed processes start again.
         sleep(Duration::from_secs(5)).await;
         Box::pin(self.await_equal_copies()).await;
+
         let is_transactional = chance(50);
         info!(is_transactional, "a producer is forgotten");
         let write = || {
@@ -426,6 +445,7 @@ impl<'w> Operator<'w> {
             applications.write_as_forgotten(old, &partition, is_transactional)
         };
         let first = write();
+
         let has_alarm = |row: &Value| !row["writesAfterStop"].is_null();
         self.until(async || {
             let rows = self.describe(stopped).await;
@@ -445,6 +465,7 @@ impl<'w> Operator<'w> {
             Err(format!("a forgotten producer is not named: {alarmed:?}"))
         })
         .await;
+
         let settings = self.copying().borrow().settings();
         if settings.on_divergence == "fail" {
             return;
@@ -454,27 +475,28 @@ impl<'w> Operator<'w> {
         self.until(async || {
             let rows = self.describe(self.copying()).await;
             self.remove_obstacles(self.copying(), &rows).await;
-            if rows
-                .iter()
-                .any(|row| super::reason(row).contains("move its producers"))
-            {
+            let names_remedy = |row: &Value| super::reason(row).contains("move its producers");
+            if rows.iter().any(names_remedy) {
                 self.command(self.copying(), "recover --all --yes", Outcome::is_done)
                     .await;
             }
             self.check(self.copying(), |pair| pair.has_equal_records())
         })
         .await;
+
         Box::pin(self.await_equal_copies()).await;
         assert!(
             !settings.rescue || first.is_none_or(|first| world.records().contains(&first)),
             "the record of a forgotten producer is in no topic: {first:?}"
         );
-        self.until(
-            async || match self.describe(stopped).await.iter().any(has_alarm) {
-                true => Err("an alarm outlasts its records".to_owned()),
-                false => Ok(()),
-            },
-        )
+
+        self.until(async || {
+            let rows = self.describe(stopped).await;
+            if rows.iter().any(has_alarm) {
+                return Err("an alarm outlasts its records".to_owned());
+            }
+            Ok(())
+        })
         .await;
     }
 }

@@ -13,9 +13,7 @@ use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::runbook::restart;
 use crate::kafka::{APPLICATIONS, Configs};
-use crate::network::{
-    Cut, {self},
-};
+use crate::network::{self, Cut};
 
 impl Life<'_> {
     /// The cluster of the new topics dies. Its replacement may die too before it returns.

@@ -69,6 +69,7 @@ pub(in crate::journey) async fn live(world: &World) {
         mirror.first_active = has_one_file.then(|| world.clusters[0].bootstrap_servers().remove(0));
         mirror.configure(|settings| settings.on_divergence = one_of(&["recreate", "truncate"]));
     }
+
     let mut life = Life {
         operator: Operator::new(world),
         world,
@@ -77,12 +78,14 @@ pub(in crate::journey) async fn live(world: &World) {
         steps: 0,
         has_network,
     };
+
     life.create("t0").await;
     life.write("t0", 0);
     for mirror in &world.mirrors {
         mirror.borrow_mut().is_installed = true;
     }
     life.settle().await;
+
     world
         .events
         .set(one_of(&[Events::None, Events::None, Events::Kills]));
@@ -91,6 +94,7 @@ pub(in crate::journey) async fn live(world: &World) {
         pause().await;
         life.check();
     }
+
     life.switch(None, 1 - life.main).await;
     life.settle().await;
 }
@@ -111,6 +115,7 @@ impl Life<'_> {
         let Some(side) = self.used.get(name).map(|used| used.side) else {
             return self.create(name).await;
         };
+
         let cluster = &self.world.clusters[side];
         let has_one_side = self.used.values().all(|used| used.side == self.main);
         match below(17) {
@@ -163,11 +168,13 @@ impl Life<'_> {
         if clusters[side].state().topics.contains_key(name) {
             return;
         }
+
         for side in sides(side) {
             pause().await;
             info!(side, name, "an administrator creates a topic");
             clusters[side].change(|state| state.create_topic(name, 1, Configs::new()));
         }
+
         let id = clusters[side].state().topics[name].id;
         self.used.insert(
             name,
@@ -178,6 +185,7 @@ impl Life<'_> {
                 rights: BTreeMap::new(),
             },
         );
+
         if chance(60) {
             self.await_writable(name, side).await;
             if chance(25) {
@@ -202,9 +210,11 @@ impl Life<'_> {
                 .denies_write(name, APPLICATIONS)
         };
         self.operator
-            .until(async || match is_denied() {
-                true => Err(format!("a new topic is not writable: {name}")),
-                false => Ok(()),
+            .until(async || {
+                if is_denied() {
+                    return Err(format!("a new topic is not writable: {name}"));
+                }
+                Ok(())
             })
             .await;
     }
@@ -255,11 +265,13 @@ impl Life<'_> {
             .iter()
             .find(|(_, has)| **has)
             .map(|(rule, _)| rule.clone());
+
         let rule = granted.unwrap_or_else(|| AclRule {
             operation: Operation::Read,
             permission: Permission::Allow,
             ..denial(&name.into(), &format!("User:reader{}", self.steps).into())
         });
+
         let has = !acls.remove(&rule) && acls.insert(rule.clone());
         info!(used.side, %rule, has, "an administrator changes a right");
         used.rights.insert(rule, has);
@@ -305,6 +317,7 @@ impl Life<'_> {
             only.map_or_else(|| "--all".to_owned(), |name| format!("--topics {name}")),
             one_of(&["", " --fence"])
         );
+
         self.operator
             .until(async || {
                 let running = self.world.mirrors[1 - to].borrow().command(&words);
@@ -317,23 +330,21 @@ impl Life<'_> {
                 }
             })
             .await;
-        for (name, used) in self
+
+        let moved = self
             .used
             .iter_mut()
-            .filter(|(name, used)| is_moved(name, used))
-        {
+            .filter(|(name, used)| is_moved(name, used));
+        for (name, used) in moved {
             let [mut old, mut new] = [1 - to, to].map(|side| self.world.clusters[side].state());
             let [before, after] = [&old, &new].map(|state| {
+                let partitions = state.topics.get(*name)?.partitions.iter();
                 Some(Vec::from_iter(
-                    state
-                        .topics
-                        .get(*name)?
-                        .partitions
-                        .iter()
-                        .map(|one| numbers(&one.log)),
+                    partitions.map(|partition| numbers(&partition.log)),
                 ))
             });
             assert_eq!(before, after, "a switch leaves records of {name} behind");
+
             let [before, after] = [&mut old, &mut new].map(|state| {
                 state
                     .group(name)
@@ -353,6 +364,7 @@ impl Life<'_> {
             drop((old, new));
             used.take(&self.world.clusters[to], name, to);
         }
+
         if only.is_none() {
             self.main = to;
         }
@@ -368,12 +380,14 @@ impl Life<'_> {
                 Some(used.id),
                 "{name} is in use, and was deleted"
             );
+
             let removed =
                 &*used.records.borrow() - &numbers(&state.topics[*name].partitions[0].log);
             assert!(
                 removed.is_empty(),
                 "{name} is in use, and has lost records: {removed:?}"
             );
+
             for (rule, has) in &used.rights {
                 assert_eq!(
                     state.acls.contains(rule),
