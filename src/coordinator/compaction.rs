@@ -16,13 +16,8 @@ pub fn compaction_notes(
     here: &ReadModel,
     there: Option<&ReadModel>,
     topic: &Arc<str>,
-    ids: [TopicId; 2],
+    ids: BySide<TopicId>,
 ) -> CompactionNotes {
-    let [source, destination] = ids;
-    let ids = BySide {
-        source,
-        destination,
-    };
     let noted_in = |model: &ReadModel| {
         let mut notes = model.compactions(topic);
         notes.retain(|_, note| note.is_about(ids));
@@ -43,7 +38,7 @@ pub fn compaction_notes(
 impl Earlier<'_> {
     /// See [`compaction_notes`].
     #[doc(hidden)]
-    pub fn compaction_notes(&self, topic: &Arc<str>, ids: [TopicId; 2]) -> CompactionNotes {
+    pub fn compaction_notes(&self, topic: &Arc<str>, ids: BySide<TopicId>) -> CompactionNotes {
         let there = self.there.map(|(model, _)| model);
         compaction_notes(self.mirror, self.here, there, topic, ids)
     }
@@ -96,7 +91,16 @@ mod tests {
         ]);
         let there = model(&[("m", "t", &reverse)]);
 
-        let found = compaction_notes(&"m".into(), &here, Some(&there), &"t".into(), [A, B]);
+        let found = compaction_notes(
+            &"m".into(),
+            &here,
+            Some(&there),
+            &"t".into(),
+            BySide {
+                source: A,
+                destination: B,
+            },
+        );
         assert_eq!(found.own, Some(own));
         assert_eq!(found.others, [earlier, reverse]);
     }

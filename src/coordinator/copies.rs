@@ -19,14 +19,16 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
         let model = self.clone();
-        let leaders = [source, destination].map(Cluster::watch);
+        let leaders = BySide {
+            source,
+            destination,
+        }
+        .map(Cluster::watch);
         source.view().set_first_offsets(Box::new(move |name| {
-            model.first_offset(
-                name,
-                leaders
-                    .each_ref()
-                    .map(|one| one.borrow().topic_id(&name.topic)),
-            )
+            let ids = leaders
+                .as_ref()
+                .map(|leaders| leaders.borrow().topic_id(&name.topic));
+            model.first_offset(name, ids)
         }));
     }
 

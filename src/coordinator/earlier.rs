@@ -42,13 +42,6 @@ fn ids_of(history: &History) -> BySide<TopicId> {
     }
 }
 
-fn reversed(ids: BySide<TopicId>) -> BySide<TopicId> {
-    BySide {
-        source: ids.destination,
-        destination: ids.source,
-    }
-}
-
 impl Earlier<'_> {
     /// For each partition, the newest turn between the topics with these ids.
     pub fn shared(
@@ -86,7 +79,7 @@ impl Earlier<'_> {
         let mut turns = self.find_turns(topic, ids, index..index.saturating_add(1));
 
         let reverse = known.fact.filter(|fact| {
-            fact.author == Author::Reverse && ids_of(&fact.history) == reversed(ids)
+            fact.author == Author::Reverse && ids_of(&fact.history) == ids.reversed()
         });
         turns.by_partition.entry(index).or_default().extend(reverse);
         self.newest(&mut turns, topic, index)
@@ -104,7 +97,7 @@ impl Earlier<'_> {
             .filter(|fact| fact.author == Author::Reverse);
         for Fact { history, .. } in of_other_direction {
             let first = self.there.map_or(0, |(there, _)| {
-                there.first_offset(&key.partition, history.ids().into())
+                there.first_offset(&key.partition, ids_of(history))
             });
             // A late start that has copied no record depends on no epoch of the original.
             if first > 0 && history.copied_end <= first {
@@ -143,7 +136,7 @@ impl Earlier<'_> {
 
         if let Some((there, _)) = self.there {
             let mirrors = there.mirrors().into_keys();
-            turns.add(there, mirrors, topic, reversed(ids), &partitions, |_| {
+            turns.add(there, mirrors, topic, ids.reversed(), &partitions, |_| {
                 Author::Reverse
             });
         }

@@ -13,6 +13,7 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::records::compaction::Compaction;
 use truemirror_domain::shard::Shard;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
@@ -125,11 +126,9 @@ impl ReadModel {
         }
     }
 
-    /// The first offset of a copy with a late start, by the note of any mirror; else 0. `ids` has
-    /// the original first.
+    /// The first offset of a copy with a late start, by the note of any mirror; else 0.
     #[doc(hidden)]
-    pub fn first_offset(&self, name: &TopicPartition, ids: [TopicId; 2]) -> i64 {
-        let [original, copy] = ids;
+    pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
         let first = NoteKind::LateStart.of(&Arc::default(), &Arc::default());
         let notes = shards
@@ -139,7 +138,7 @@ impl ReadModel {
             notes.filter(|(key, _)| key.kind == NoteKind::LateStart && key.topic == name.topic);
         notes
             .filter_map(|(_, note)| note.late_start())
-            .map(|start| start.first_offset(name.partition, original, copy))
+            .map(|start| start.first_offset(name.partition, ids.source, ids.destination))
             .max()
             .unwrap_or(0)
     }
@@ -645,7 +644,7 @@ impl ReadModel {
     pub fn filled_topics(
         &self,
         mirror: &Arc<str>,
-        (source, destination): (&Cluster, &Cluster),
+        clusters: BySide<&Cluster>,
     ) -> BTreeMap<Arc<str>, (TopicValue, FillStage)> {
         let shards = self.read();
         let shards = || shards.iter().map(Followed::shown);
@@ -658,8 +657,8 @@ impl ReadModel {
                         .partition(&key.partition)
                         .is_none_or(|partition| partition.leader.is_some())
                 };
-                let is_led = is_led_at(destination)
-                    && (value.state == PartitionState::Stopping || is_led_at(source));
+                let is_led = is_led_at(clusters.destination)
+                    && (value.state == PartitionState::Stopping || is_led_at(clusters.source));
                 staged
                     .entry(&key.partition.topic)
                     .or_default()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use truemirror_domain::failover::forgotten_producers::Successor;
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::{TopicIdentity, Wanted, sight};
@@ -65,13 +66,14 @@ impl Upstream {
     }
 
     /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the
-    /// state topic of its destination, the cluster with `cluster_id`. `ids` are those of its source
-    /// topic and its destination topic.
+    /// state topic of its destination, the cluster with `cluster_id`.
     pub fn successors(
         &self,
-        (mirror, here, cluster_id): (&Arc<str>, &ReadModel, Option<&Arc<str>>),
+        mirror: &Arc<str>,
+        here: &ReadModel,
+        cluster_id: Option<&Arc<str>>,
         topic: &Arc<str>,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         partitions: i32,
     ) -> Vec<Successor> {
         let there = self
@@ -80,33 +82,29 @@ impl Upstream {
             .zip(cluster_id);
         let mut ways_back = there.map(|(model, _)| model.mirrors()).unwrap_or_default();
         ways_back.retain(|_, other| Some(&other.source_cluster_id) == cluster_id);
+
         let earlier = Earlier {
             mirror,
             here,
             there,
         };
-        let rounds = (0..).zip(earlier.shared(topic, ids.0, ids.1, partitions));
-        let each = rounds.map(|(index, shared)| {
+        let turns = earlier.shared(topic, ids.source, ids.destination, partitions);
+        let successors = (0..).zip(turns).map(|(index, common)| {
             let mut states = ways_back.keys().filter_map(|name| {
-                there?
-                    .0
-                    .partition(&MirrorPartition::new(name, topic, index))
+                let (model, _) = there?;
+                model.partition(&MirrorPartition::new(name, topic, index))
             });
             let state = states.find(|value| value.state != PartitionState::Stopped);
-            Successor::of(shared.fact, state.as_ref())
+            Successor::of(common.fact, state.as_ref())
         });
-        each.collect()
+        successors.collect()
     }
 
     /// On the way back of a late start: the offset below which only the destination has records;
-    /// else 0. `ids` has the source first.
-    pub fn only_original_below(
-        &self,
-        name: &TopicPartition,
-        (source, destination): (TopicId, TopicId),
-    ) -> i64 {
+    /// else 0.
+    pub fn only_original_below(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         self.model()
-            .map_or(0, |model| model.first_offset(name, [destination, source]))
+            .map_or(0, |model| model.first_offset(name, ids.reversed()))
     }
 
     /// See [`ReadModel::has_copied_into`].

@@ -59,6 +59,15 @@ impl<T> BySide<T> {
         }
     }
 
+    /// The same values for a mirror in the opposite direction.
+    #[must_use]
+    pub fn reversed(self) -> Self {
+        Self {
+            source: self.destination,
+            destination: self.source,
+        }
+    }
+
     pub const fn as_ref(&self) -> BySide<&T> {
         BySide {
             source: &self.source,

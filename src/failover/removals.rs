@@ -198,7 +198,7 @@ impl Previews {
         };
         let topic_ids = topics.map(|topic| topic.topic_id);
         let shared = earlier.shared(name, topic_ids.source, topic_ids.destination, partitions);
-        let compaction = earlier.compaction_notes(name, [topic_ids.source, topic_ids.destination]);
+        let compaction = earlier.compaction_notes(name, topic_ids);
 
         let subject = Subject {
             settings: &self.settings,

@@ -7,7 +7,7 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
-    AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
+    AlignFailure, CommonRecords, Ends, InitialCheck, Ownership, first_look,
 };
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
@@ -42,7 +42,7 @@ pub struct Request {
     /// were compared at that time.
     pub mirrored_before: bool,
     /// The records that both logs have from an earlier copy.
-    pub shared: Shared,
+    pub shared: CommonRecords,
     /// See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
     pub stopped_ends: Option<Vec<(i32, i64)>>,
     /// True while the partition is stopped. The destination may then have control records in place
@@ -610,7 +610,7 @@ impl Request {
     ) -> Result<Comparison, AlignError> {
         let mut ownership = self.ownership();
         let mut compared = Comparison::new(Rules {
-            shared: self.shared,
+            common: self.shared,
             compacted_below,
             common_end: self.shared.below,
             stops: self.stops,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use truemirror_domain::append::producer_id;
 use truemirror_domain::failback::history::stopped_ends;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
@@ -23,7 +23,7 @@ impl BothTopics<'_> {
         self,
         key: &MirrorPartition,
         state: &PartitionValue,
-        shared: &[Shared],
+        shared: &[CommonRecords],
         compaction: &CompactionNotes,
         policy: OnDivergence,
         timeout: Duration,

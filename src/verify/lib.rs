@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::{AdminError, describe_configs, effective};
@@ -158,7 +158,7 @@ pub async fn verify(
 /// The facts about a partition that only the state topics have.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionHistory {
-    pub shared: Shared,
+    pub shared: CommonRecords,
     /// The topic was compacted below this offset, whatever its `cleanup.policy` is now.
     pub compacted_below: i64,
 }

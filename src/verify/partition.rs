@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::record_format::describe;
 use truemirror_kafka::records::reader::ReadError;
@@ -27,7 +27,7 @@ pub(super) struct PartitionCheck {
     pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
-    pub(super) shared: Shared,
+    pub(super) shared: CommonRecords,
     /// The topic is or was compacted below this offset.
     pub(super) compacted_below: i64,
     pub(super) guarantees: Guarantees,

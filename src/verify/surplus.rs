@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::records::align::{COMPARED_OFFSETS, Shared};
+use truemirror_domain::records::align::{COMPARED_OFFSETS, CommonRecords};
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Topics;
@@ -70,7 +70,7 @@ impl From<Unread> for NoSurplus {
 
 impl BothTopics<'_> {
     /// Compares both logs of a partition, and returns the end that only the destination has. `None`
-    /// if it has none. Does not read the records that are `shared`, except for the last ones. Reads
+    /// if it has none. Does not read the records that are `common`, except for the last ones. Reads
     /// a compacted log as a whole.
     ///
     /// # Errors
@@ -78,10 +78,10 @@ impl BothTopics<'_> {
     pub async fn surplus(
         self,
         partition: &TopicPartition,
-        shared: Shared,
+        common: CommonRecords,
         options: VerifyOptions,
     ) -> Result<Option<Surplus>, NoSurplus> {
-        self.sides(partition, options).surplus(shared).await
+        self.sides(partition, options).surplus(common).await
     }
 
     /// The first offset at which the destination can have a record that the source never had; the
@@ -92,17 +92,17 @@ impl BothTopics<'_> {
     pub async fn own_from(
         self,
         partition: &TopicPartition,
-        shared: Shared,
+        common: CommonRecords,
         options: VerifyOptions,
     ) -> Result<i64, NoSurplus> {
-        self.sides(partition, options).own_from(shared).await
+        self.sides(partition, options).own_from(common).await
     }
 }
 
 impl Sides {
     /// See [`BothTopics::surplus`].
-    pub async fn surplus(&self, shared: Shared) -> Result<Option<Surplus>, NoSurplus> {
-        let logs = Uncompared::read(self, shared).await;
+    pub async fn surplus(&self, common: CommonRecords) -> Result<Option<Surplus>, NoSurplus> {
+        let logs = Uncompared::read(self, common).await;
         let logs = logs.map_err(NoSurplus::new)?;
 
         let surplus = match search(&logs).await {
@@ -124,8 +124,8 @@ impl Sides {
     }
 
     /// See [`BothTopics::own_from`].
-    pub async fn own_from(&self, shared: Shared) -> Result<i64, NoSurplus> {
-        let logs = Uncompared::read(self, shared).await;
+    pub async fn own_from(&self, common: CommonRecords) -> Result<i64, NoSurplus> {
+        let logs = Uncompared::read(self, common).await;
         Ok(search(&logs.map_err(NoSurplus::new)?).await?.own_from)
     }
 }
@@ -135,7 +135,7 @@ impl Sides {
 async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let Uncompared {
         sides,
-        shared,
+        common,
         source,
         destination,
     } = *logs;
@@ -149,14 +149,14 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let common_end = if overlap_start < cleaning.compacted_below {
         logs.copied_end().await?
     } else {
-        shared.below
+        common.below
     };
     // Aborted records are a difference only among the offsets that the mirror wrote.
-    let committed = shared
+    let committed = common
         .running()
         .is_none_or(|turn| overlap_start < turn.written_from);
     let rules = Rules {
-        shared,
+        common,
         compacted_below: cleaning.compacted_below,
         common_end,
         ..Rules::default()
@@ -186,13 +186,13 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     // Logs that differ before their first equal record may also have differed at the offsets that
     // the destination has removed.
     let removed = source.log_start..destination.log_start.min(source.high_watermark);
-    let is_unrelated = !shared.from_destination && !outcome.is_proved && surplus.from < surplus.end;
-    let removable_below = with_removed_stop(sides, shared, removed.clone())
+    let is_unrelated = !common.from_destination && !outcome.is_proved && surplus.from < surplus.end;
+    let removable_below = with_removed_stop(sides, common, removed.clone())
         .await?
         .removable_below();
     if destination.log_start > source.log_start.max(removable_below)
         || (is_unrelated && !removed.is_empty())
-        || is_replaced(sides, shared, removed).await?
+        || is_replaced(sides, common, removed).await?
     {
         // The source has records that the destination never had, or has lost. Only an empty log can
         // take them.
@@ -233,7 +233,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     if let Some(offset) = outcome.at_stop
         && offset < surplus.from
     {
-        let own_from = if shared.from_destination {
+        let own_from = if common.from_destination {
             offset.min(from)
         } else {
             from
@@ -256,9 +256,9 @@ async fn compare_overlap(
     mut rules: Rules,
 ) -> Result<Comparison, Unread> {
     let below = rules.common_end;
-    let common = Shared {
+    let common = CommonRecords {
         below,
-        ..rules.shared
+        ..rules.common
     };
     let window_start = common.compared_from(overlap.start, overlap.end);
     let window = window_start..overlap.end;
@@ -267,7 +267,7 @@ async fn compare_overlap(
     let mut start = proof_start(destination_reader, below)
         .await
         .map_err(Unread::destination)?;
-    if !rules.shared.from_destination {
+    if !rules.common.from_destination {
         // A source that has lost the marker of a copied transaction aborts it. The copy does not
         // show that the records were transactional.
         let at_source = proof_start(sides.source.read(window, true), below).await;

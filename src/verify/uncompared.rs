@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::empties::is_empty;
@@ -20,13 +20,13 @@ use super::sides::{Sides, Unread};
 /// destination has `removed` the offsets.
 pub(super) async fn is_replaced(
     sides: &Sides,
-    shared: Shared,
+    common: CommonRecords,
     removed: Range<i64>,
 ) -> Result<bool, Unread> {
-    let Some(last_turn) = shared.fact else {
+    let Some(last_turn) = common.fact else {
         return Ok(false);
     };
-    if shared.stopped_end().is_none() || removed.is_empty() {
+    if common.stopped_end().is_none() || removed.is_empty() {
         return Ok(false);
     }
 
@@ -46,26 +46,26 @@ pub(super) async fn is_replaced(
 /// `removed` their offsets. The destination lacks no record there.
 pub(super) async fn with_removed_stop(
     sides: &Sides,
-    shared: Shared,
+    common: CommonRecords,
     removed: Range<i64>,
-) -> Result<Shared, Unread> {
-    let unshared = removed.start.max(shared.below)..removed.end;
+) -> Result<CommonRecords, Unread> {
+    let unshared = removed.start.max(common.below)..removed.end;
     if unshared.is_empty()
-        || !shared.from_destination
-        || !shared.is_of_stop(removed.end.saturating_sub(1))
+        || !common.from_destination
+        || !common.is_of_stop(removed.end.saturating_sub(1))
     {
-        return Ok(shared);
+        return Ok(common);
     }
 
     let mut reader = sides.source.read(unshared, false).sparing();
     while let Some(batch) = reader.next().await.map_err(Unread::source)? {
         if !batch.records.is_empty() {
-            return Ok(shared);
+            return Ok(common);
         }
     }
-    Ok(Shared {
+    Ok(CommonRecords {
         below: removed.end,
-        ..shared
+        ..common
     })
 }
 
@@ -73,21 +73,21 @@ pub(super) async fn with_removed_stop(
 #[derive(Debug)]
 pub(super) struct Uncompared<'a> {
     pub(super) sides: &'a Sides,
-    pub(super) shared: Shared,
+    pub(super) common: CommonRecords,
     pub(super) source: Ends,
     pub(super) destination: Ends,
 }
 
 impl<'a> Uncompared<'a> {
     /// Reads the ends of both logs.
-    pub(super) async fn read(sides: &'a Sides, shared: Shared) -> Result<Self, String> {
+    pub(super) async fn read(sides: &'a Sides, common: CommonRecords) -> Result<Self, String> {
         let BySide {
             source,
             destination,
         } = sides.both_ends().await?;
         Ok(Self {
             sides,
-            shared,
+            common,
             source,
             destination,
         })
@@ -103,7 +103,7 @@ impl<'a> Uncompared<'a> {
 
         let copied_end = self.copied_end().await?;
         // The mirror has copied on since its turn was last recorded.
-        let running = self.shared.running();
+        let running = self.common.running();
         let running = running.filter(|turn| copied_end >= turn.copied_end);
 
         let start = copied_end.max(self.destination.log_start);
@@ -127,10 +127,10 @@ impl<'a> Uncompared<'a> {
     /// The end of the records that the newest turn copied, and that the log from which it read has
     /// not lost.
     pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
-        let Some(history) = self.shared.fact.map(|fact| fact.history) else {
+        let Some(history) = self.common.fact.map(|fact| fact.history) else {
             return Ok(0);
         };
-        let (side, ends) = if self.shared.from_destination {
+        let (side, ends) = if self.common.from_destination {
             (Side::Destination, self.destination)
         } else {
             (Side::Source, self.source)

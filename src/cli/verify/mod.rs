@@ -14,6 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
@@ -173,7 +174,14 @@ async fn verify_mirror(
     };
     let history = |partition: &TopicPartition, ids| {
         let shared = earlier.renewed(partition, ids, Shared::default());
-        let notes = earlier.compaction_notes(&partition.topic, ids.into());
+        let (source, destination) = ids;
+        let notes = earlier.compaction_notes(
+            &partition.topic,
+            BySide {
+                source,
+                destination,
+            },
+        );
         PartitionHistory {
             shared,
             compacted_below: notes.compacted_below(partition.partition, shared),

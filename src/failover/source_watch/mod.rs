@@ -16,6 +16,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
     Look, Successor, add_producers, aged, deleted, go_on_at, listed,
 };
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::{LateWrites, SourceWatch};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
@@ -285,10 +286,15 @@ impl WatchJob {
 
         let mut looks = Vec::new();
         for (name, WatchedTopic { record, watch, .. }) in topics {
-            let ids = (watch.topic_id, record.destination_topic_id);
+            let ids = BySide {
+                source: watch.topic_id,
+                destination: record.destination_topic_id,
+            };
             let count = i32::try_from(watch.partitions.len()).unwrap_or(0);
-            let here = (mirror, model, cluster_id.as_ref());
-            let successors = self.upstream.successors(here, name, ids, count);
+
+            let successors =
+                self.upstream
+                    .successors(mirror, model, cluster_id.as_ref(), name, ids, count);
             if successors.contains(&Successor::HasReturned) {
                 *watch = watch.ended();
             }
@@ -300,7 +306,9 @@ impl WatchJob {
                 };
                 // The stop has reported the records that it left at a living source.
                 let tail_start = record.source_watch.as_ref().map(|_| {
-                    let copy = model.history(&key).filter(|copy| copy.ids() == ids);
+                    let copy = model
+                        .history(&key)
+                        .filter(|copy| copy.ids() == (ids.source, ids.destination));
                     copy.map_or(0, |copy| copy.copied_end)
                 });
                 let log = Log::new(source, &key.partition, watch.topic_id).within(*request_timeout);

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{BulkTask, Checked};
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
 use truemirror_wire::reason_text;
@@ -348,11 +349,11 @@ fn checked(
 
 /// The stage whose configs the topic needs. `None` if no fill has changed its configs.
 fn stage_of(topic: &Arc<str>, cx: &Context) -> Option<FillStage> {
-    let topics = cx
-        .parts
-        .states
-        .model()
-        .filled_topics(&cx.name, (&cx.parts.source, &cx.parts.destination));
+    let clusters = BySide {
+        source: &cx.parts.source,
+        destination: &cx.parts.destination,
+    };
+    let topics = cx.parts.states.model().filled_topics(&cx.name, clusters);
     topics.get(topic).map(|(_, stage)| *stage)
 }
 

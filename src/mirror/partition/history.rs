@@ -3,10 +3,11 @@
 
 use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
-use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
+use truemirror_domain::failback::history::{OwnTurn, behind_stop, stopped_ends};
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
@@ -24,14 +25,21 @@ fn earlier_turns(cx: &Context) -> Earlier<'_> {
 }
 
 impl Partition {
-    /// The topic ids of the source and of the destination, in this order.
+    fn topic_ids(&self) -> BySide<TopicId> {
+        BySide {
+            source: self.source_topic_id,
+            destination: self.destination_topic_id,
+        }
+    }
+
+    /// The topic ids as the released methods of turns take them: the source first.
     pub(super) fn ids(&self) -> (TopicId, TopicId) {
         (self.source_topic_id, self.destination_topic_id)
     }
 
     /// The offsets that both logs share by the newest turn. The topic's entry has the turns of the
     /// source's state topic.
-    pub(crate) fn newest_turn(&self, cx: &Context) -> Shared {
+    pub(crate) fn newest_turn(&self, cx: &Context) -> CommonRecords {
         let entry = cx.topics.topics.get(&self.name.topic);
         let of_entry = entry.map(|entry| entry.shared(self.name.partition));
         let turn = earlier_turns(cx).renewed(&self.name, self.ids(), of_entry.unwrap_or_default());
@@ -42,7 +50,7 @@ impl Partition {
     pub(crate) fn history(&self, cx: &Context) -> PartitionHistory {
         let here = cx.parts.states.model();
         let there = cx.upstream.model();
-        let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.ids().into());
+        let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.topic_ids());
 
         let shared = self.newest_turn(cx);
         PartitionHistory {
@@ -58,13 +66,13 @@ impl Partition {
         cx: &Context,
     ) -> Option<Vec<(i32, i64)>> {
         let topic = &self.name.topic;
-        let (source, destination) = self.ids();
+        let ids = self.topic_ids();
         let partitions = match cx.topics.topics.get(topic) {
             Some(entry) if ends_as_stopped => entry.partitions,
             _ => 0,
         };
 
-        let turns = earlier_turns(cx).shared(topic, source, destination, partitions);
+        let turns = earlier_turns(cx).shared(topic, ids.source, ids.destination, partitions);
         stopped_ends(&turns, cx.parts.config.policy.on_divergence)
     }
 
@@ -124,11 +132,11 @@ impl Partition {
     /// destination's log ends at `log_end`.
     fn read_late_start(&mut self, log_end: i64, cx: &Context) {
         let model = cx.parts.states.model();
-        let (source, destination) = self.ids();
-        self.first_offset = model.first_offset(&self.name, [source, destination]);
+        let ids = self.topic_ids();
+        self.first_offset = model.first_offset(&self.name, ids);
 
-        let noted_here = model.first_offset(&self.name, [destination, source]);
-        let noted_at_source = cx.upstream.only_original_below(&self.name, self.ids());
+        let noted_here = model.first_offset(&self.name, ids.reversed());
+        let noted_at_source = cx.upstream.only_original_below(&self.name, ids);
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
@@ -144,7 +152,7 @@ impl Partition {
     pub(super) fn add_history(&mut self, write: &mut PartitionWrite, cx: &Context) {
         let ids = self.ids();
         if write.state == Some(PartitionState::LogTruncation) {
-            self.own_turn = OwnRound::default();
+            self.own_turn = OwnTurn::default();
             self.source_ends_at = None;
         }
         if let Some(divergence) = write.divergence

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use truemirror_domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
-use truemirror_domain::failback::history::OwnRound;
+use truemirror_domain::failback::history::OwnTurn;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
     Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
@@ -75,7 +75,7 @@ pub(crate) struct Partition {
     queue: Queue,
     logs: Logs,
     /// What this process has copied in the mirror's current turn.
-    own_turn: OwnRound,
+    own_turn: OwnTurn,
     late_requests: LateRequests<Instant>,
     hole_pace: HolePace,
     /// The last WARN about too many transactions.
@@ -139,7 +139,7 @@ impl Partition {
             destination: DestinationLeader::default(),
             queue: Queue::new(LeaderEpoch::NONE),
             logs: Logs::default(),
-            own_turn: OwnRound::default(),
+            own_turn: OwnTurn::default(),
             late_requests: LateRequests::of_next_owner(Instant::now()),
             hole_pace: HolePace::default(),
             warned_at: None,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::desired::tombstones_kept;
 use truemirror_kafka::admin::effective;
@@ -73,7 +74,10 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
             Some(offsets) => offsets.get(&name.partition).copied().unwrap_or(0),
             None => states.first_offset(
                 name,
-                [there.topic_id(&name.topic), here.topic_id(&name.topic)],
+                BySide {
+                    source: there.topic_id(&name.topic),
+                    destination: here.topic_id(&name.topic),
+                },
             ),
         }));
 }

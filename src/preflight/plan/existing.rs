@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::Earlier;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -99,8 +100,13 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 at_destination.topic_id,
                 partitions,
             ),
-            compaction: &earlier
-                .compaction_notes(name, [at_source.topic_id, at_destination.topic_id]),
+            compaction: &earlier.compaction_notes(
+                name,
+                BySide {
+                    source: at_source.topic_id,
+                    destination: at_destination.topic_id,
+                },
+            ),
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &pair
                 .states

@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::FillTopic;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::Wanted;
@@ -110,9 +111,13 @@ impl FillConfigs {
             return None;
         }
 
-        let recorded = states
-            .model()
-            .filled_topics(mirror, (&self.context.source, &self.context.destination));
+        let recorded = states.model().filled_topics(
+            mirror,
+            BySide {
+                source: &self.context.source,
+                destination: &self.context.destination,
+            },
+        );
         self.rolls.retain(|topic, _| recorded.contains_key(topic));
         self.logged.retain(|topic| recorded.contains_key(topic));
 

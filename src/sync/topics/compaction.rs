@@ -64,7 +64,7 @@ pub(super) async fn note_end_of_compaction(
 }
 
 /// The notes about the topics with these ids.
-pub(super) fn notes(context: &Context, topic: &Arc<str>, ids: [TopicId; 2]) -> CompactionNotes {
+pub(super) fn notes(context: &Context, topic: &Arc<str>, ids: BySide<TopicId>) -> CompactionNotes {
     let here = context.states.model();
     compaction_notes(&context.mirror, here, context.upstream.model(), topic, ids)
 }

@@ -154,7 +154,14 @@ async fn act(
             at_destination: &copy,
             states: &partitions,
             shared: history,
-            compaction: &compaction::notes(context, topic, [source_topic_id, copy.topic_id]),
+            compaction: &compaction::notes(
+                context,
+                topic,
+                BySide {
+                    source: source_topic_id,
+                    destination: copy.topic_id,
+                },
+            ),
             restored_configs: &record.restored_configs,
             has_write_fence: false,
         };

@@ -56,9 +56,7 @@ fn only_original_below(
     ids: BySide<TopicId>,
 ) -> i64 {
     let partition = TopicPartition::of(topic, index);
-    context
-        .upstream
-        .only_original_below(&partition, (ids.source, ids.destination))
+    context.upstream.only_original_below(&partition, ids)
 }
 
 async fn destination_ends(context: &Context, topic: &Arc<str>) -> Result<Ends, StepError> {

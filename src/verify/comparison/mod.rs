@@ -5,7 +5,7 @@ mod tests;
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::partition::Hidden;
-use truemirror_domain::records::align::{AlignFailure, Shared};
+use truemirror_domain::records::align::{AlignFailure, CommonRecords};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{LeaderEpoch, ProducerId};
 use truemirror_kafka::record_format::describe;
@@ -19,7 +19,7 @@ use super::zip::{DESTINATION, Pair, SOURCE, Zip, ZipEvent};
 /// The facts that a comparison needs, and that the logs themselves do not show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
-    pub(super) shared: Shared,
+    pub(super) common: CommonRecords,
     /// The topic is or was compacted below this offset, so each log can lack records there that the
     /// other still has.
     pub(super) compacted_below: i64,
@@ -62,49 +62,49 @@ impl Rules {
             _ => return Finding::Different,
         };
 
-        let shared = self.shared;
+        let common = self.common;
         let offset = pair.offset;
-        let lacking_side_was_stopped = shared.from_destination == (lacking_side == Side::Source);
+        let lacking_side_was_stopped = common.from_destination == (lacking_side == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
         // An owner that never compared the logs can have counted the control record of an earlier
         // owner's stop as copied.
-        let is_unproved = shared.from_destination && self.copied_epoch().is_none();
+        let is_unproved = common.from_destination && self.copied_epoch().is_none();
 
         match marker {
             // No cleaner leaves an aborted batch or a client's control record in place of a record.
             _ if batch.is_some_and(|batch| batch.is_aborted) => Finding::Different,
             Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
-            Some(_) if lacking_side_was_stopped && shared.is_of_stop(offset) => Finding::AtStop,
+            Some(_) if lacking_side_was_stopped && common.is_of_stop(offset) => Finding::AtStop,
             _ if lacking_side == Side::Destination => Finding::Cleaned,
-            _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful,
+            _ if common.is_behind_reverse_stop(offset) => Finding::Doubtful,
             Some(_) if is_unproved => Finding::Doubtful,
             // The filler can stand for an aborted record: a source that loses the marker of a
             // copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
-            Some(_) if offset >= shared.below => Finding::DoubtfulKey,
+            Some(_) if offset >= common.below => Finding::DoubtfulKey,
             _ => Finding::Cleaned,
         }
     }
 
     /// The source's leader epoch at the last record that the newest turn has copied.
     fn copied_epoch(self) -> Option<LeaderEpoch> {
-        let epoch = self.shared.fact?.history.source_epoch;
+        let epoch = self.common.fact?.history.source_epoch;
         (epoch != LeaderEpoch::NONE).then_some(epoch)
     }
 
     /// True if another mirror has written this filler into the source after the newest turn had
     /// read its offset: the filler has a later epoch, or the turn has copied a record from there.
     fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
-        let shared = self.shared;
+        let common = self.common;
         let offset = filler.base_offset;
 
-        let was_read = offset < shared.below || shared.is_of_stop(offset);
+        let was_read = offset < common.below || common.is_of_stop(offset);
         // The epoch of a turn in the other direction is an epoch of the other cluster.
-        let has_later_epoch = !shared.from_destination
+        let has_later_epoch = !common.from_destination
             && self
                 .copied_epoch()
                 .is_some_and(|epoch| filler.leader_epoch > epoch);
-        let was_copied = shared
+        let was_copied = common
             .running()
             .is_some_and(|turn| offset >= turn.written_from);
 
@@ -264,13 +264,13 @@ impl Comparison {
             .source
             .batch
             .is_some_and(|batch| batch.aborts.is_some());
-        if rules.shared.from_destination && source_has_marker {
+        if rules.common.from_destination && source_has_marker {
             outcome.uncopied.get_or_insert(offset);
         }
         outcome.has_filled_record |= is_filled;
 
         // Outside of all known turns, the filler can be the control record of a stop.
-        let may_be_stop = offset >= rules.shared.below && rules.shared.running().is_none();
+        let may_be_stop = offset >= rules.common.below && rules.common.running().is_none();
         if is_filled
             && may_be_stop
             && let Some(record) = source_record

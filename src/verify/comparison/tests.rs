@@ -3,7 +3,7 @@
 #![cfg(test)]
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
-use truemirror_domain::state_topic::round::{Author, Fact, History};
+use truemirror_domain::state_topic::turn::{Author, AuthoredTurn, History};
 use truemirror_domain::types::TopicId;
 
 use super::*;
@@ -56,18 +56,18 @@ fn record(offset: i64, key: &'static str) -> VisibleBatch {
 
 /// The first offset at which two compacted logs differ.
 fn difference(
-    shared: Shared,
+    common: CommonRecords,
     source: &[VisibleBatch],
     destination: &[VisibleBatch],
 ) -> Option<i64> {
-    verdict(&compare(compacted(shared), source, destination))
+    verdict(&compare(compacted(common), source, destination))
 }
 
-fn compacted(shared: Shared) -> Rules {
+fn compacted(common: CommonRecords) -> Rules {
     Rules {
-        shared,
+        common,
         compacted_below: ALL_OFFSETS,
-        common_end: shared.below,
+        common_end: common.below,
         ..Rules::default()
     }
 }
@@ -95,14 +95,14 @@ fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) 
 }
 
 /// A round that copied the offsets below `copied_end`. It still runs without a `log_end`.
-fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> Shared {
+fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> CommonRecords {
     let history = History {
         copied_end,
         log_end,
         source_epoch: LeaderEpoch(0),
         ..History::unknown((TopicId::default(), TopicId::default()))
     };
-    Shared::of([Fact { history, author }])
+    CommonRecords::of([AuthoredTurn { history, author }])
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_stop_takes_only_a_transaction_in_a_hole_for_left_out() {
 
 #[test]
 fn compaction_does_not_explain_an_aborted_record_or_a_control_record() {
-    let at = |source| difference(Shared::default(), &[source], &[record(0, "a")]);
+    let at = |source| difference(CommonRecords::default(), &[source], &[record(0, "a")]);
     assert_eq!(at(emptied(0)), None);
     assert_eq!(at(aborted(0)), Some(0));
     assert_eq!(at(control(0, CLIENT)), Some(0));
@@ -178,7 +178,7 @@ fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
     let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
     let at = |source| {
         let source = [control(0, TRUEMIRROR), source, record(2, "c")];
-        difference(Shared::default(), &source, &destination)
+        difference(CommonRecords::default(), &source, &destination)
     };
     assert_eq!(at(emptied(1)), None);
     assert_eq!(at(control(1, TRUEMIRROR)), None);
@@ -188,7 +188,7 @@ fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
 
 #[test]
 fn compaction_does_not_explain_an_abort_at_the_destination() {
-    let at = |destination| difference(Shared::default(), &[record(0, "a")], &[destination]);
+    let at = |destination| difference(CommonRecords::default(), &[record(0, "a")], &[destination]);
     assert_eq!(at(emptied(0)), None);
     assert_eq!(at(control(0, TRUEMIRROR)), None);
     assert_eq!(at(aborted(0)), Some(0));
@@ -205,7 +205,7 @@ fn a_filler_in_place_of_the_last_record_of_a_key_is_doubtful() {
         };
         let source = [valued(0, "a"), valued(1, later_key)];
         let compared = compare(
-            compacted(Shared::default()),
+            compacted(CommonRecords::default()),
             &source,
             &[first, valued(1, later_key)],
         );
@@ -222,7 +222,7 @@ fn a_later_record_explains_a_filler() {
     let at = |source, key| {
         let source = [control(0, TRUEMIRROR), source];
         difference(
-            Shared::default(),
+            CommonRecords::default(),
             &source,
             &[record(0, "a"), record(1, key)],
         )
@@ -245,8 +245,8 @@ fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
             leader_epoch: LeaderEpoch(epoch),
             ..control(0, TRUEMIRROR)
         };
-        let shared = Shared::of([Fact { history, author }]);
-        difference(shared, &[filler], &[record(0, "a")])
+        let common = CommonRecords::of([AuthoredTurn { history, author }]);
+        difference(common, &[filler], &[record(0, "a")])
     };
     assert_eq!(at(Author::Itself, 3), None);
     assert_eq!(at(Author::Itself, 4), Some(0));
@@ -255,13 +255,13 @@ fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
 
 #[test]
 fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
-    let cut = |shared, epoch| {
+    let cut = |common, epoch| {
         let filler = VisibleBatch {
             leader_epoch: LeaderEpoch(epoch),
             ..control(0, TRUEMIRROR)
         };
         let compared = compare(
-            compacted(shared),
+            compacted(common),
             &[filler, record(1, "a")],
             &[record(0, "a"), record(1, "a")],
         );
@@ -275,7 +275,7 @@ fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
     }
     assert_eq!(cut(round(Author::Itself, 2, Some(2)), 0), None);
     assert_eq!(cut(round(Author::Itself, 0, Some(0)), 1), None);
-    assert_eq!(cut(Shared::default(), 1), None);
+    assert_eq!(cut(CommonRecords::default(), 1), None);
 }
 
 #[test]
@@ -286,9 +286,9 @@ fn an_unproved_end_of_the_other_direction_explains_no_filler() {
         ..History::unknown((TopicId::default(), TopicId::default()))
     };
     let author = Author::Reverse;
-    let shared = Shared::of([Fact { history, author }]);
+    let common = CommonRecords::of([AuthoredTurn { history, author }]);
     assert_eq!(
-        difference(shared, &[control(0, TRUEMIRROR)], &[record(0, "a")]),
+        difference(common, &[control(0, TRUEMIRROR)], &[record(0, "a")]),
         Some(0)
     );
 }
@@ -300,13 +300,13 @@ fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
         log_end: Some(2),
         ..History::unknown((TopicId::default(), TopicId::default()))
     };
-    let shared = Shared::of([Fact {
+    let common = CommonRecords::of([AuthoredTurn {
         author: Author::Reverse,
         history,
     }]);
-    assert_eq!(difference(shared, &[], &[record(0, "a")]), None);
+    assert_eq!(difference(common, &[], &[record(0, "a")]), None);
     assert_eq!(
-        difference(shared, &[], &[record(0, "a"), record(1, "b")]),
+        difference(common, &[], &[record(0, "a"), record(1, "b")]),
         Some(1)
     );
 }
@@ -318,7 +318,7 @@ fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
         (emptied(7), None),
     ] {
         let compared = compare(
-            compacted(Shared::default()),
+            compacted(CommonRecords::default()),
             &[record(7, "a")],
             &[at_destination],
         );
@@ -375,7 +375,7 @@ fn a_commit_marker_contradicts_only_the_record_at_its_offset() {
         aborts: Some(false),
         ..emptied(6)
     }];
-    let at = |offset| difference(Shared::default(), &source, &[record(offset, "a")]);
+    let at = |offset| difference(CommonRecords::default(), &source, &[record(offset, "a")]);
     assert_eq!([5, 6].map(at), [None, Some(6)]);
 }
 
@@ -468,15 +468,15 @@ fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
 
 #[test]
 fn each_refused_compacted_log_has_a_cut_after_which_the_logs_agree() {
-    for shared in [
-        Shared::default(),
+    for common in [
+        CommonRecords::default(),
         round(Author::Itself, 2, None),
         round(Author::Itself, 1, Some(2)),
         round(Author::Reverse, 1, Some(2)),
         round(Author::Reverse, 2, Some(2)),
     ] {
         for_all_pairs(|source, destination| {
-            let compared = compare(compacted(shared), source, destination);
+            let compared = compare(compacted(common), source, destination);
             let Outcome { cut, at_stop, .. } = *compared.outcome();
             let cut = cut.unwrap_or(OFFSETS);
             // Then the whole log goes.
@@ -485,10 +485,10 @@ fn each_refused_compacted_log_has_a_cut_after_which_the_logs_agree() {
             } else {
                 cut
             };
-            let case = || format!("{shared:?} {source:?} {destination:?}");
+            let case = || format!("{common:?} {source:?} {destination:?}");
             assert!(verdict(&compared).is_none_or(|at| cut <= at), "{}", case());
             assert!(source != destination || cut == OFFSETS, "{}", case());
-            let after = difference(shared, &below(source, cut), &below(destination, cut));
+            let after = difference(common, &below(source, cut), &below(destination, cut));
             assert_eq!(after, None, "{}", case());
             let mut kept =
                 (0..cut).filter_map(|at| consumed(source, at).zip(consumed(destination, at)));
