@@ -9,12 +9,12 @@ pub(crate) enum Admission {
     NoMemory,
 }
 
-/// `running` counts the jobs of the same kind. A job needs no room if it `is_first`: no other work
-/// would free memory for it.
-pub(crate) fn admit(running: usize, is_first: bool, has_room: bool) -> Admission {
+/// `running` counts the jobs of the same kind. A job that `may_exceed_memory` needs no room. The
+/// callers allow that if no other work would free memory for the job.
+pub(crate) fn admit(running: usize, may_exceed_memory: bool, has_room: bool) -> Admission {
     if running >= workers::count() {
         Admission::NoWorker
-    } else if is_first || has_room {
+    } else if may_exceed_memory || has_room {
         Admission::Granted
     } else {
         Admission::NoMemory

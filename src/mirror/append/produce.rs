@@ -36,7 +36,7 @@ pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 /// batch it has at most twice as many.
 const FILL_OFFSETS: i64 = 200_000;
 
-/// The next work of a lane.
+/// The next requests of a lane, while they are put together.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     /// With acks=1.
@@ -68,7 +68,7 @@ pub(super) fn draft(
     let broker = lane.key().broker;
     let now_ms = (cx.parts.wall_clock_ms)();
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
-    let right = cx.ownership.append_right();
+    let append_right = cx.ownership.append_right();
     // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
     let has_admitted_batch = |partition: &Partition| {
@@ -78,7 +78,7 @@ pub(super) fn draft(
 
     let mut draft = Draft::default();
     let mut relisted = Vec::new();
-    let mut offsets = 0_i64;
+    let mut drafted_offsets = 0_i64;
     loop {
         let is_backlog = lane.listed().is_empty();
         let limit_bytes = if is_backlog {
@@ -89,7 +89,7 @@ pub(super) fn draft(
         let drafted_bytes = draft.normal.bytes.saturating_add(draft.replicated.bytes);
         // The last quarter of a request is too small for a joined batch.
         let has_room = drafted_bytes < limit_bytes - limit_bytes / 4
-            && (!is_for_fills || offsets <= FILL_OFFSETS);
+            && (!is_for_fills || drafted_offsets <= FILL_OFFSETS);
         if !has_room {
             break;
         }
@@ -123,7 +123,7 @@ pub(super) fn draft(
         if !has_admitted_batch(partition) {
             continue;
         }
-        if !partition.may_send(right, now_ms) {
+        if !partition.may_send(append_right, now_ms) {
             relisted.push(key);
             continue;
         }
@@ -138,10 +138,12 @@ pub(super) fn draft(
             continue;
         };
 
-        // The first hole waits for the high watermark in any case.
-        let replicated = cx.parts.config.append.acks == Acks::All
+        // A batch in front of a hole can ask for acks=all, because the hole waits for the high
+        // watermark in any case.
+        let precedes_hole =
             || partition.destination().has_holes() && partition.queue().hole_follows();
-        match partition.append(&span, replicated, now_ms) {
+        let wants_acks_all = cx.parts.config.append.acks == Acks::All || precedes_hole();
+        match partition.append(&span, wants_acks_all, now_ms) {
             Ok(send) => {
                 let request = if send.acks_all {
                     &mut draft.replicated
@@ -149,7 +151,8 @@ pub(super) fn draft(
                     &mut draft.normal
                 };
                 request.add(partition, send, is_backlog);
-                offsets = offsets.saturating_add(span.end_offset.saturating_sub(span.first_offset));
+                drafted_offsets = drafted_offsets
+                    .saturating_add(span.end_offset.saturating_sub(span.first_offset));
                 partition.queue_mut().send();
                 if has_admitted_batch(partition) {
                     relisted.push(key);
@@ -269,7 +272,7 @@ impl Request {
                     _ => "connection",
                 }
             });
-            let outcomes = outcomes(sent, response.unwrap_or_default());
+            let outcomes = outcomes_by_batch(sent, response.unwrap_or_default());
             Response::Produced(Produced {
                 lane,
                 acks_all,
@@ -285,7 +288,10 @@ impl Request {
 
 /// Sorts a response by the batches that were sent. A partition that the response leaves out has an
 /// unknown outcome.
-fn outcomes(sent: Vec<SentBatch>, response: ProduceResponse) -> Vec<(SentBatch, BatchOutcome)> {
+fn outcomes_by_batch(
+    sent: Vec<SentBatch>,
+    response: ProduceResponse,
+) -> Vec<(SentBatch, BatchOutcome)> {
     let mut responses = FxHashMap::default();
     for topic in response.responses {
         // Up to version 12, responses have the topic's name; from 13 on, its id.

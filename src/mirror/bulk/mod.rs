@@ -32,7 +32,7 @@ use super::partition::{Partition, Partitions};
 use super::response::{BulkResponse, Response};
 
 /// The maximum number of scans at the same time. Each scan decompresses the batches that it reads.
-const SCANS: usize = 2;
+const MAX_SCANS: usize = 2;
 
 /// The requests of the bulk fills that are not sent yet. The partitions of a topic share their
 /// checks and observations.
@@ -114,10 +114,9 @@ impl Bulks {
                 }
             },
             BulkTask::Scan(due) => {
-                let scans =
-                    due.into_iter()
-                        .map(|(broker, range)| QueuedScan { tag, broker, range });
-                self.scans.extend(scans);
+                for (broker, range) in due {
+                    self.scans.push_back(QueuedScan { tag, broker, range });
+                }
             }
         }
     }
@@ -132,7 +131,7 @@ impl Bulks {
             _ => Vec::new(),
         };
         if let Some(obstacle) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
-            return checked(partition, Ok(Checked::Obstacle(obstacle)), cx, effects);
+            return take_check(partition, Ok(Checked::Obstacle(obstacle)), cx, effects);
         }
 
         let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
@@ -152,10 +151,10 @@ impl Bulks {
         effects: &mut Effects,
     ) {
         let mut stuck = 0_usize;
-        for partition in partitions
+        let with_work = partitions
             .among(keys)
-            .filter(|partition| partition.has_bulk_work())
-        {
+            .filter(|partition| partition.has_bulk_work());
+        for partition in with_work {
             stuck = stuck.saturating_add(usize::from(partition.bulk().is_stuck()));
             if partition.bulk().absent_broker().is_some() {
                 cx.parts.destination.request_refresh();
@@ -200,12 +199,12 @@ impl Bulks {
             });
         }
 
-        while self.running_scans < SCANS
+        while self.running_scans < MAX_SCANS
             && let Some(QueuedScan { tag, broker, range }) = self.scans.pop_front()
         {
             if let Some(partition) = partitions.current(tag) {
                 self.running_scans = self.running_scans.saturating_add(1);
-                scan(partition, broker, range, cx, effects);
+                start_scan(partition, broker, range, cx, effects);
             }
         }
     }
@@ -221,7 +220,7 @@ impl Bulks {
             BulkResponse::Checked(results) => {
                 for (tag, result) in results {
                     if let Some(partition) = partitions.current(tag) {
-                        checked(partition, result, cx, effects);
+                        take_check(partition, result, cx, effects);
                     }
                 }
             }
@@ -249,14 +248,14 @@ impl Bulks {
             } => {
                 self.running_scans = self.running_scans.saturating_sub(1);
                 if let Some(partition) = partitions.current(tag) {
-                    self.scanned(partition, broker, clean_end, cx);
+                    self.take_scan(partition, broker, clean_end, cx);
                     effects.schedule(tag.key, PartitionAction::Append);
                 }
             }
         }
     }
 
-    fn scanned(
+    fn take_scan(
         &mut self,
         partition: &mut Partition,
         broker: BrokerId,
@@ -266,10 +265,10 @@ impl Bulks {
         let name = partition.name().clone();
         let now = Instant::now();
         let bulk = partition.bulk_mut();
-        let is_off = || stage_of(&name.topic, cx) == Some(FillStage::Filling);
+        let is_compaction_off = || stage_of(&name.topic, cx) == Some(FillStage::Filling);
         let was_stuck = bulk.is_stuck();
 
-        if bulk.scanned(broker, clean_end, is_off, now) {
+        if bulk.scanned(broker, clean_end, is_compaction_off, now) {
             self.stuck_brokers.insert(broker);
             let reason = reason_text::encode(&bulk.reason(now).unwrap_or_default());
             warn!(
@@ -335,7 +334,7 @@ fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     }
 }
 
-fn checked(
+fn take_check(
     partition: &mut Partition,
     result: Result<Checked, String>,
     cx: &Context,
@@ -376,7 +375,7 @@ fn observed_brokers(
     })
 }
 
-fn scan(
+fn start_scan(
     partition: &Partition,
     broker: BrokerId,
     range: Range<i64>,
@@ -391,11 +390,8 @@ fn scan(
     // The mirror's task must not wait while batches are decompressed.
     let mut task = JoinSet::new();
     task.spawn(async move {
-        Box::pin(first_filler(
-            &cluster, &name, topic_id, broker, range, timeout,
-        ))
-        .await
-        .map_err(|error| error.to_string())
+        let scan = first_filler(&cluster, &name, topic_id, broker, range, timeout);
+        Box::pin(scan).await.map_err(|error| error.to_string())
     });
 
     effects.send(async move {

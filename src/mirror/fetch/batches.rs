@@ -1,14 +1,16 @@
 //! Takes the batches of a response into the queue of their partition: as they are, by way of a
 //! worker, or as holes. Must not fetch.
 
+use std::fmt;
 use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_domain::records::plan::{Action, Seen, plan};
+use truemirror_domain::records::plan::{Action, PlanFailure, Seen, plan};
 use truemirror_domain::types::{BrokerId, ProducerId};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};
+use truemirror_wire::records::RecordsError;
 
 use super::recoder::{Part, Recoder};
 use super::request::delay;
@@ -18,29 +20,53 @@ use crate::effects::Effects;
 use crate::memory::Held;
 use crate::partition::{Partition, Queued};
 
+/// Why the batches of a response cannot be copied to their offsets.
+#[derive(Debug)]
+pub(super) enum QueueError {
+    UnreadableMarker(RecordsError),
+    Plan(PlanFailure),
+}
+
+impl fmt::Display for QueueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UnreadableMarker(error) => {
+                write!(f, "{}; is the source log damaged?", chain(error))
+            }
+            Self::Plan(failure) => write!(f, "{failure}"),
+        }
+    }
+}
+
 /// Queues the batches that consumers of the source see, and holes for the offsets at which they see
 /// no record.
-pub(super) fn queue(
+pub(super) fn enqueue(
     partition: &mut Partition,
     batches: Vec<RawBatch>,
     aborted: Vec<(ProducerId, i64)>,
     held: &Arc<Held>,
     broker: BrokerId,
     recoder: &mut Recoder,
-) -> Result<(), String> {
-    let (aborted, markers) = transactions::aborted(partition, &batches, aborted)?;
-    let seen = batches.iter().zip(markers);
+) -> Result<(), QueueError> {
+    let aborts = transactions::find_aborts(partition, &batches, aborted)
+        .map_err(QueueError::UnreadableMarker)?;
+    let seen = batches.iter().zip(aborts.is_abort_marker);
     let seen = seen.map(|(batch, abort_marker)| Seen {
         header: &batch.header,
         abort_marker,
     });
-    let (actions, failure) = plan(partition.queue().reading().offset, seen, aborted);
+    let (actions, failure) = plan(
+        partition.queue().reading().offset,
+        seen,
+        aborts.transactions,
+    );
 
     let mut batches = batches.into_iter().map(Some).collect::<Vec<_>>();
     let mut take = |index: usize| batches.get_mut(index).and_then(Option::take);
     let needs_worker = actions
         .iter()
         .any(|action| matches!(action, Action::Recode { .. }));
+
     let mut parts = Vec::new();
     let mut next_offset = partition.queue().reading().offset;
     for action in actions {
@@ -59,7 +85,7 @@ pub(super) fn queue(
             // The whole response waits, so that the way to fill its first hole is chosen with all
             // of its holes in view.
             Some(part) => {
-                next_offset = part.end().0;
+                (next_offset, _) = part.end();
                 parts.push(part);
             }
             None => {}
@@ -67,11 +93,11 @@ pub(super) fn queue(
     }
 
     recoder.add(partition, parts, held, broker);
-    failure.map_or(Ok(()), |failure| Err(failure.to_string()))
+    failure.map_or(Ok(()), |failure| Err(QueueError::Plan(failure)))
 }
 
 /// Takes damaged data in a response: the partition is fetched again, or blocked at this offset.
-pub(super) fn damaged(
+pub(super) fn take_damage(
     partition: &mut Partition,
     error: &BatchError,
     cx: &Context,

@@ -93,7 +93,7 @@ pub(super) fn take(
         partition.check_missed_deletions(lag, cx, effects);
     }
 
-    let queued = batches::queue(
+    let queued = batches::enqueue(
         partition,
         fetched.batches,
         fetched.aborted,
@@ -101,16 +101,16 @@ pub(super) fn take(
         fetcher.destination,
         recoder,
     );
-    if let Err(reason) = queued {
-        partition
-            .queue_mut()
-            .reading_mut()
-            .block("unfaithful", Reason::new(Code::SourceDamaged, reason));
+    if let Err(error) = queued {
+        partition.queue_mut().reading_mut().block(
+            "unfaithful",
+            Reason::new(Code::SourceDamaged, error.to_string()),
+        );
     } else if fillers.is_some() {
         partition.queue_mut().reading_mut().found_fillers();
         delay_by(FILLERS_PAUSE, partition, effects);
     } else if let Some(error) = fetched.fault {
-        batches::damaged(partition, &error, cx, effects);
+        batches::take_damage(partition, &error, cx, effects);
     } else if let Some((end, epoch)) = hole {
         partition.push_hole(end, epoch);
     }

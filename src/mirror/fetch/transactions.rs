@@ -4,12 +4,11 @@
 //! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a
 //! stop reads further.
 
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerId};
 use truemirror_kafka::records::fetcher::Fetched;
 use truemirror_wire::batch::RawBatch;
-use truemirror_wire::records::is_abort_marker;
+use truemirror_wire::records::{RecordsError, is_abort_marker};
 
 use crate::keys::Isolation;
 use crate::partition::Partition;
@@ -41,16 +40,22 @@ pub(super) fn limit_to_undecided(
     proof
 }
 
-/// The transactions of a response that are not copied, and for each batch whether it aborts a
-/// transaction.
-///
-/// An interrupted stop may have left out the first records of a transaction. Its end counts as an
-/// abort, even if the source has committed it since.
-pub(super) fn aborted(
+/// What a response has of aborted transactions.
+pub(super) struct Aborts {
+    /// The transactions that are not copied.
+    pub(super) transactions: Aborted,
+    /// For each batch: true if it ends such a transaction.
+    pub(super) is_abort_marker: Vec<bool>,
+}
+
+/// Adds the transactions whose first records an interrupted stop has left out to those that the
+/// source reports as `aborted`. Their ends count as aborts, even if the source has committed them
+/// since.
+pub(super) fn find_aborts(
     partition: &mut Partition,
     batches: &[RawBatch],
     mut aborted: Vec<(ProducerId, i64)>,
-) -> Result<(Aborted, Vec<bool>), String> {
+) -> Result<Aborts, RecordsError> {
     // Batches are read only if the source reports aborted transactions.
     let markers = batches.iter().map(|batch| {
         if aborted.is_empty() {
@@ -59,15 +64,13 @@ pub(super) fn aborted(
             is_abort_marker(batch, MARKER_BYTES)
         }
     });
-    let markers: Result<Vec<_>, _> = markers.collect();
-    let mut markers =
-        markers.map_err(|error| format!("{}; is the source log damaged?", chain(&error)))?;
+    let mut markers = markers.collect::<Result<Vec<_>, _>>()?;
 
     let offset = partition.queue().reading().offset;
     let left_out = partition.queue_mut().left_out_mut().iter_mut();
-    for transaction in
-        left_out.filter(|transaction| transaction.end_offset.is_none_or(|end| end > offset))
-    {
+    let unended =
+        left_out.filter(|transaction| transaction.end_offset.is_none_or(|end| end > offset));
+    for transaction in unended {
         aborted.push((transaction.producer_id, transaction.first_offset));
         let end = batches.iter().zip(&mut markers).find(|(batch, _)| {
             let header = &batch.header;
@@ -80,5 +83,9 @@ pub(super) fn aborted(
             *marker = true;
         }
     }
-    Ok((Aborted::new(aborted), markers))
+
+    Ok(Aborts {
+        transactions: Aborted::new(aborted),
+        is_abort_marker: markers,
+    })
 }

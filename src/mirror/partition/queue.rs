@@ -19,7 +19,7 @@ use crate::memory::Held;
 const BACKLOG_BYTES: usize = 256 * 1024;
 
 /// A partition that cannot append for this time frees the memory of its queue.
-const STALL: Duration = Duration::from_secs(1);
+const STALL_LIMIT: Duration = Duration::from_secs(1);
 
 /// A batch between its fetch and its acknowledgement, with its share of the memory of its frame.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Entry {
 
 /// Fetched offsets that cannot be appended yet.
 #[derive(Debug)]
-enum Later {
+enum Deferred {
     /// A worker encodes the batches of a response again.
     Job {
         id: u64,
@@ -115,7 +115,7 @@ enum Later {
     Entry(Entry),
 }
 
-impl Later {
+impl Deferred {
     fn first_offset(&self) -> i64 {
         match self {
             Self::Job { first_offset, .. } => *first_offset,
@@ -177,7 +177,7 @@ impl Acknowledged {
 pub(crate) struct Queue {
     entries: VecDeque<Entry>,
     /// The offsets behind `entries`. It is empty, or begins with a job.
-    later: VecDeque<Later>,
+    later: VecDeque<Deferred>,
     /// The size of the batches in both.
     bytes: usize,
     /// The highest value of `bytes` since the queue was last empty.
@@ -269,7 +269,7 @@ impl Queue {
     /// The first queued offset, also if a worker has it.
     fn first_offset(&self) -> Option<i64> {
         let first = self.front().map(Entry::first_offset);
-        first.or_else(|| self.later.front().map(Later::first_offset))
+        first.or_else(|| self.later.front().map(Deferred::first_offset))
     }
 
     /// False if the queue was dropped since the job began.
@@ -298,7 +298,7 @@ impl Queue {
 
     /// The batches in front of the next hole.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &RawBatch> {
-        self.entries.iter().map_while(|next| match next {
+        self.entries.iter().map_while(|entry| match entry {
             Entry::Batch(queued) => Some(&queued.batch),
             Entry::Hole(_) => None,
         })
@@ -373,8 +373,9 @@ impl Queue {
         if self.is_empty() {
             self.peak_bytes = 0;
         }
-        // Only a hole can grow.
-        self.push_entry(Entry::Batch(queued), false);
+        // The flag only keeps a hole from growing, so it does not matter for a batch.
+        let is_filling = false;
+        self.push_entry(Entry::Batch(queued), is_filling);
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
@@ -395,29 +396,29 @@ impl Queue {
         self.push_entry(Entry::Hole(hole), is_filling);
     }
 
-    fn push_entry(&mut self, next: Entry, is_filling: bool) {
-        self.reading = Reading::at(next.end_offset(), next.epoch());
-        self.bytes = self.bytes.saturating_add(next.size_bytes());
+    fn push_entry(&mut self, entry: Entry, is_filling: bool) {
+        self.reading = Reading::at(entry.end_offset(), entry.epoch());
+        self.bytes = self.bytes.saturating_add(entry.size_bytes());
         if self.later.is_empty() {
-            self.place(next, is_filling);
+            self.place(entry, is_filling);
         } else {
-            self.later.push_back(Later::Entry(next));
+            self.later.push_back(Deferred::Entry(entry));
         }
     }
 
     /// Adds an entry to `entries`. A hole extends the hole in front of it, unless that hole is the
     /// first entry and `is_filling`.
-    fn place(&mut self, next: Entry, is_filling: bool) {
+    fn place(&mut self, entry: Entry, is_filling: bool) {
         let last_may_grow = self.entries.len() > usize::from(is_filling);
         if last_may_grow
-            && let Entry::Hole(hole) = &next
+            && let Entry::Hole(hole) = &entry
             && let Some(Entry::Hole(last)) = self.entries.back_mut()
         {
             last.end_offset = hole.end_offset;
             last.epoch = hole.epoch;
             return;
         }
-        self.entries.push_back(next);
+        self.entries.push_back(entry);
     }
 
     /// Keeps the place of a worker's job, from the next offset to fetch up to `end_offset`.
@@ -426,7 +427,7 @@ impl Queue {
             self.peak_bytes = 0;
         }
 
-        self.later.push_back(Later::Job {
+        self.later.push_back(Deferred::Job {
             id,
             first_offset: self.reading.offset,
             epoch: self.reading.epoch,
@@ -450,7 +451,7 @@ impl Queue {
             return;
         };
         let mut behind = self.later.split_off(index);
-        let Some(Later::Job {
+        let Some(Deferred::Job {
             first_offset,
             epoch,
             mut bytes,
@@ -473,7 +474,7 @@ impl Queue {
         self.bytes = self.bytes.saturating_sub(bytes).saturating_add(new_bytes);
 
         self.later
-            .extend(entries.into_iter().map(Later::Entry).chain(behind));
+            .extend(entries.into_iter().map(Deferred::Entry).chain(behind));
         self.place_up_to_next_job(is_filling);
 
         self.later.shrink_to_fit();
@@ -483,8 +484,8 @@ impl Queue {
     fn place_up_to_next_job(&mut self, is_filling: bool) {
         while let Some(next) = self.later.pop_front() {
             match next {
-                Later::Entry(entry) => self.place(entry, is_filling),
-                job @ Later::Job { .. } => {
+                Deferred::Entry(entry) => self.place(entry, is_filling),
+                job @ Deferred::Job { .. } => {
                     self.later.push_front(job);
                     break;
                 }
@@ -496,7 +497,7 @@ impl Queue {
     fn pop_below(&mut self, end_offset: i64) {
         while self
             .front()
-            .is_some_and(|next| next.end_offset() <= end_offset)
+            .is_some_and(|entry| entry.end_offset() <= end_offset)
         {
             self.pop();
         }
@@ -505,9 +506,9 @@ impl Queue {
     // ---- output
 
     fn pop(&mut self) -> Option<Entry> {
-        let next = self.entries.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(next.size_bytes());
-        Some(next)
+        let entry = self.entries.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(entry.size_bytes());
+        Some(entry)
     }
 
     /// Puts a joined batch in the place of the first `count` batches.
@@ -527,7 +528,9 @@ impl Queue {
         if let Some(Entry::Hole(hole)) = self.entries.front_mut() {
             hole.first_offset = hole.first_offset.max(end_offset);
         }
-        self.join(0, filled);
+
+        self.bytes = self.bytes.saturating_add(filled.span.size_bytes);
+        self.entries.push_front(Entry::Batch(filled));
     }
 
     /// Moves the first batch to the batches in flight.
@@ -618,7 +621,7 @@ impl Queue {
         let filled = self.trim_hole(cursor);
 
         if self.first_offset() != Some(cursor) {
-            self.clear(Some(cursor), false);
+            self.keep_first(0, Some(cursor));
         }
         filled
     }
@@ -671,7 +674,7 @@ impl Queue {
         };
 
         self.flow = Flow::Stalled(since);
-        if now.saturating_duration_since(since) > STALL {
+        if now.saturating_duration_since(since) > STALL_LIMIT {
             self.keep_first(usize::from(self.next_hole().is_some()), cursor);
             if comes_first {
                 self.flow = Flow::Dropped;
