@@ -114,9 +114,4 @@ impl Code {
                 | Self::DestinationTopicReplaced
         )
     }
-
-    /// A reason with this code, as text.
-    pub fn with(self, text: String) -> String {
-        format!("[{}] {text}", self.name())
-    }
 }

@@ -1,7 +1,7 @@
 //! Why a partition, a topic or a switch fails or waits: a code, the facts and a remedy.
 
 mod code;
-pub mod value;
+mod value;
 
 pub use self::code::Code;
 pub use self::value::{Label, Reason, ReasonCodec, RepairObstacle};

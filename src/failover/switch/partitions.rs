@@ -7,7 +7,7 @@ use truemirror_config::NamePatterns;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failover::switch::Event;
-use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::TopicGate;
@@ -15,6 +15,7 @@ use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::source_topics::is_same;
+use truemirror_wire::reason_text;
 
 use super::context::Switcher;
 use super::ends::ask_source;
@@ -162,9 +163,8 @@ impl Switcher {
             };
             if matcher.matches(&name) && source.topics.contains_key(&name) {
                 let reason = pairing.names.reason(reason, &name);
-                return Err(Event::Obstacle(
-                    code.with(format!("topic {name}: {reason}")),
-                ));
+                let reason = Reason::new(code, format!("topic {name}: {reason}"));
+                return Err(Event::Obstacle(reason_text::encode(&reason)));
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::pair_words::mirror_loop;
-use truemirror_domain::failback::planner::{Act, Reason};
+use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
@@ -161,7 +161,7 @@ pub(crate) async fn plan_topics(
                 known.desired = DesiredState::Mirroring;
                 None
             }
-            Some(Act::Release) => Some(Reason::Conflict),
+            Some(Act::Release) => Some(WaitCause::Conflict),
             Some(Act::Wait(reason)) => Some(reason),
             Some(Act::Copy) | None => None,
         };

@@ -84,8 +84,6 @@ pub enum WaitCause {
     Empty,
 }
 
-pub use WaitCause as Reason;
-
 impl WaitCause {
     /// True if only an operator ends the wait.
     pub fn needs_operator(self) -> bool {
