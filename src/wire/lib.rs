@@ -28,5 +28,5 @@ pub mod schema;
 pub mod shard_record;
 pub mod state_record;
 pub mod switch_record;
-pub mod topic_names;
+mod topic_names;
 pub(crate) mod watch_record;

@@ -84,7 +84,7 @@ impl GroupMember {
     ) -> Result<R::Response, MemberError> {
         let mut response = pin!(response);
         loop {
-            // The coordinator knows us only if we have an assignment, and have missed no generation.
+            // A heartbeat is of use only with an assignment, and without a missed generation.
             let is_known = self.generation >= 0 && self.continuous;
             let due = is_known.then_some(self.heartbeat_due);
             tokio::select! {

@@ -102,7 +102,12 @@ impl Secured {
         if !configured.starts_with("User:<") {
             return Some(configured.to_owned());
         }
-        let tls = self.tls.as_ref().filter(|_| self.login.is_none())?;
+
+        // A login decides the principal, also if we have a certificate.
+        if self.login.is_some() {
+            return None;
+        }
+        let tls = self.tls.as_ref()?;
         Some(format!("User:{}", tls.subject()?))
     }
 
@@ -135,6 +140,7 @@ impl Secured {
         let connection = Connection::establish(stream, &address.to_string(), options, tasks, limit)
             .await
             .map_err(|source| self.setup(address, source))?;
+
         if let Some(login) = &self.login {
             log_in(login, &connection, limit, tasks)
                 .await

@@ -2,7 +2,7 @@
 //! renews the login before the session ends (KIP-368). Waits after a refusal, so that no account is
 //! locked. Must not make connections.
 //!
-//! A new mechanism gets a branch in `Login::exchange`, its messages in [`truemirror_wire::sasl`],
+//! A new mechanism gets a branch in `Exchange::prove`, its messages in [`truemirror_wire::sasl`],
 //! and its keys in `config/security.rs`.
 
 mod cloud;
@@ -23,9 +23,7 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
-use truemirror_config::{
-    KerberosLogin, Oauth, Sasl, SecretSource, TokenOrigin, {self as config},
-};
+use truemirror_config::{self as config, KerberosLogin, Oauth, Sasl, SecretSource, TokenOrigin};
 use truemirror_domain::error_chain::chain;
 use truemirror_security::{Secret, read_secret};
 use truemirror_wire::api::sasl::{
@@ -62,14 +60,25 @@ const SHOWN_CHARS: usize = 200;
 
 /// How to log in at the brokers of one cluster. All connections to the cluster share this value.
 pub struct Login {
+    method: Method,
+    refusals: Mutex<Refusals>,
+    /// The login that has this lock tries a secret that no broker has accepted yet.
+    first_login: tokio::sync::Mutex<()>,
+}
+
+/// How we prove who we are.
+enum Method {
+    Secret(SecretLogin),
+    Kerberos(Box<Kerberos>),
+}
+
+/// A login with a password or a token.
+struct SecretLogin {
     mechanism: Mechanism,
     user: String,
     secrets: Secrets,
     /// The SASL extensions that are sent with the token.
     extensions: Vec<(String, String)>,
-    refusals: Mutex<Refusals>,
-    /// The login that has this lock tries a secret that no broker has accepted yet.
-    first_login: tokio::sync::Mutex<()>,
 }
 
 /// The source of the secret.
@@ -78,13 +87,56 @@ enum Secrets {
     /// change. Read anew at each login.
     Stored(SecretSource),
     Token(Box<TokenSource>),
-    Keytab(Box<Kerberos>),
+}
+
+impl SecretLogin {
+    fn with_password(mechanism: Mechanism, login: &config::Login) -> Self {
+        Self {
+            mechanism,
+            user: login.username.clone(),
+            secrets: Secrets::Stored(login.password.clone()),
+            extensions: Vec::new(),
+        }
+    }
+
+    fn with_token(oauth: &Oauth, whose: &str, timeout: Duration) -> Self {
+        let user: &str = match &oauth.token {
+            TokenOrigin::Endpoint(client) => &client.client_id,
+            TokenOrigin::Command(_) | TokenOrigin::Cloud(_) | TokenOrigin::File(_) => SUBJECT,
+        };
+
+        let tokens = |source| Secrets::Token(Box::new(source));
+        let secrets = match &oauth.token {
+            TokenOrigin::Endpoint(client) => tokens(TokenSource::endpoint(client, whose, timeout)),
+            TokenOrigin::Command(command) => tokens(TokenSource::command(command, timeout)),
+            TokenOrigin::Cloud(provider) => tokens(TokenSource::cloud(provider, whose, timeout)),
+            TokenOrigin::File(path) => Secrets::Stored(SecretSource::File(path.clone())),
+        };
+        Self {
+            mechanism: Mechanism::OauthBearer,
+            user: user.to_owned(),
+            secrets,
+            extensions: oauth.extensions.clone(),
+        }
+    }
+
+    async fn secret(&self, broker: &str) -> Result<Secret, LoginError> {
+        match &self.secrets {
+            Secrets::Token(tokens) => tokens.token(broker).await.map_err(LoginError::Token),
+            Secrets::Stored(source) => {
+                let source = source.clone();
+                let read = tokio::task::spawn_blocking(move || read_secret(&source)).await;
+                read.map_err(message)?
+                    .map_err(|error| LoginError::Secret(Arc::new(error)))
+            }
+        }
+    }
 }
 
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login")
-            .field("mechanism", &self.mechanism)
+            .field("mechanism", &self.mechanism_name())
             .finish_non_exhaustive()
     }
 }
@@ -93,55 +145,37 @@ impl Login {
     /// Takes the settings of the configuration. Reads no file before the first login. `timeout` is
     /// the time limit of a request for a token.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
-        let password = |mechanism, login: &config::Login| {
-            let secrets = Secrets::Stored(login.password.clone());
-            (mechanism, login.username.clone(), secrets)
-        };
-        let (mechanism, user, secrets) = match sasl {
+        let password =
+            |mechanism, login| Method::Secret(SecretLogin::with_password(mechanism, login));
+        let method = match sasl {
             Sasl::Plain(login) => password(Mechanism::Plain, login),
             Sasl::ScramSha256(login) => password(Mechanism::ScramSha256, login),
             Sasl::ScramSha512(login) => password(Mechanism::ScramSha512, login),
+            Sasl::OauthBearer(oauth) => {
+                Method::Secret(SecretLogin::with_token(oauth, whose, timeout))
+            }
             Sasl::Kerberos(KerberosLogin { principal, keytab }) => {
-                let kerberos = Kerberos::new(principal, keytab.clone(), timeout);
-                // `Mechanism` has no GSSAPI. A login with a keytab takes its name from `Kerberos`.
-                (
-                    Mechanism::Plain,
-                    principal.clone(),
-                    Secrets::Keytab(Box::new(kerberos)),
-                )
+                Method::Kerberos(Box::new(Kerberos::new(principal, keytab.clone(), timeout)))
             }
-            Sasl::OauthBearer(Oauth { token, .. }) => {
-                let of_source = |source| Secrets::Token(Box::new(source));
-                let (user, secrets) = match token {
-                    TokenOrigin::Endpoint(client) => {
-                        let source = TokenSource::endpoint(client, whose, timeout);
-                        (&*client.client_id, of_source(source))
-                    }
-                    TokenOrigin::Command(command) => {
-                        (SUBJECT, of_source(TokenSource::command(command, timeout)))
-                    }
-                    TokenOrigin::Cloud(provider) => (
-                        SUBJECT,
-                        of_source(TokenSource::cloud(provider, whose, timeout)),
-                    ),
-                    TokenOrigin::File(path) => {
-                        (SUBJECT, Secrets::Stored(SecretSource::File(path.clone())))
-                    }
-                };
-                (Mechanism::OauthBearer, user.to_owned(), secrets)
-            }
-        };
-        let extensions = match sasl {
-            Sasl::OauthBearer(oauth) => oauth.extensions.clone(),
-            _ => Vec::new(),
         };
         Self {
-            mechanism,
-            user,
-            secrets,
-            extensions,
+            method,
             refusals: Mutex::default(),
             first_login: tokio::sync::Mutex::default(),
+        }
+    }
+
+    fn mechanism_name(&self) -> &'static str {
+        match &self.method {
+            Method::Secret(login) => login.mechanism.name(),
+            Method::Kerberos(_) => kerberos::MECHANISM,
+        }
+    }
+
+    fn secrets(&self) -> Option<&Secrets> {
+        match &self.method {
+            Method::Secret(login) => Some(&login.secrets),
+            Method::Kerberos(_) => None,
         }
     }
 
@@ -162,6 +196,9 @@ impl Login {
         if let Some(paused) = self.paused(broker, &tried) {
             return Err(paused);
         }
+
+        // One connection at a time tries a secret that no broker has accepted yet, so that a wrong
+        // secret costs one refusal. The login before this one may have decided the question.
         let mut first_login = None;
         if !self.refusals().is_good(&tried) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
@@ -174,6 +211,7 @@ impl Login {
                 first_login = None;
             }
         }
+
         let outcome = self.exchange(connection, &secret, timeout).await;
         match &outcome {
             Ok(_) => self.refusals().taken(broker, &tried),
@@ -181,7 +219,7 @@ impl Login {
                 let now = Instant::now();
                 let share = rand::random();
                 self.refusals().refused(broker, &tried, error, now, share);
-                if let Secrets::Token(tokens) = &self.secrets {
+                if let Some(Secrets::Token(tokens)) = self.secrets() {
                     tokens.forget();
                 }
             }
@@ -192,11 +230,11 @@ impl Login {
     }
 
     /// The key of the secret in the memory of refusals. Each request for a token gives a new token,
-    /// so tokens have a common, empty key.
+    /// so tokens have a common, empty key. So have Kerberos tickets.
     fn remembered(&self, secret: &Secret) -> Secret {
-        match self.secrets {
-            Secrets::Stored(_) => secret.clone(),
-            Secrets::Token(_) | Secrets::Keytab(_) => String::new().into(),
+        match self.secrets() {
+            Some(Secrets::Stored(_)) => secret.clone(),
+            Some(Secrets::Token(_)) | None => String::new().into(),
         }
     }
 
@@ -205,24 +243,16 @@ impl Login {
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 
+    /// Gets what the next login at `broker` needs. Kerberos keeps its ticket itself, so its secret
+    /// is empty.
     async fn secret(&self, broker: &str) -> Result<Secret, LoginError> {
-        let source = match &self.secrets {
-            Secrets::Stored(source) => source.clone(),
-            Secrets::Keytab(kerberos) => {
-                return kerberos
-                    .prepare(broker)
-                    .await
-                    .map(|()| String::new().into());
+        match &self.method {
+            Method::Secret(login) => login.secret(broker).await,
+            Method::Kerberos(kerberos) => {
+                kerberos.prepare(broker).await?;
+                Ok(String::new().into())
             }
-            Secrets::Token(tokens) => {
-                let token = tokens.token(broker).await;
-                return token.map_err(LoginError::Token);
-            }
-        };
-        tokio::task::spawn_blocking(move || read_secret(&source))
-            .await
-            .map_err(message)?
-            .map_err(|error| LoginError::Secret(Arc::new(error)))
+        }
     }
 
     async fn exchange(
@@ -231,12 +261,29 @@ impl Login {
         secret: &Secret,
         timeout: Duration,
     ) -> Result<Option<Duration>, LoginError> {
-        let mechanism = self.mechanism;
+        self.agree_on_mechanism(connection, timeout).await?;
+
+        let exchange = Exchange {
+            login: self,
+            connection,
+            timeout,
+        };
+        let last = match &self.method {
+            Method::Secret(login) => exchange.prove(login, secret).await?,
+            Method::Kerberos(kerberos) => kerberos.exchange(&exchange).await?,
+        };
+
+        let millis = u64::try_from(last.session_lifetime_ms).unwrap_or(0);
+        Ok((millis > 0).then(|| Duration::from_millis(millis)))
+    }
+
+    async fn agree_on_mechanism(
+        &self,
+        connection: &Connection,
+        timeout: Duration,
+    ) -> Result<(), LoginError> {
         let request = SaslHandshakeRequest {
-            mechanism: self
-                .kerberos()
-                .map_or_else(|| mechanism.name(), |_| kerberos::MECHANISM)
-                .into(),
+            mechanism: self.mechanism_name().into(),
         };
         let response = match connection.call_for_login(&request, timeout).await {
             Ok(response) => response,
@@ -244,66 +291,41 @@ impl Login {
             Err(RequestError::UnsupportedVersion(_)) => return Err(LoginError::NotAsked),
             Err(error) => return Err(LoginError::Request(error)),
         };
+
         match response.error_code {
-            ErrorCode::NONE => {}
+            ErrorCode::NONE => Ok(()),
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let offered = printable(&response.mechanisms.join(", "), SHOWN_CHARS);
-                return Err(match self.kerberos() {
-                    Some(kerberos) => kerberos.failed(&format!("the broker offers only {offered}")),
-                    None => LoginError::Mechanism { mechanism, offered },
-                });
+                Err(self.not_offered(offered))
             }
-            ErrorCode::ILLEGAL_SASL_STATE => return Err(LoginError::NotAsked),
-            code => return Err(self.refused(&format!(" with {code}"))),
+            ErrorCode::ILLEGAL_SASL_STATE => Err(LoginError::NotAsked),
+            code => Err(self.refused(&format!(" with {code}"))),
         }
-        let exchange = Exchange {
-            login: self,
-            connection,
-            timeout,
-        };
-        let last = match mechanism {
-            _ if let Some(kerberos) = self.kerberos() => kerberos.exchange(&exchange).await?,
-            Mechanism::Plain => {
-                let first = plain::encode(&self.user, secret.expose());
-                exchange.send(&first.map_err(message)?).await?
-            }
-            Mechanism::ScramSha256 => exchange.scram(ScramHash::Sha256, secret).await?,
-            Mechanism::ScramSha512 => exchange.scram(ScramHash::Sha512, secret).await?,
-            Mechanism::OauthBearer => {
-                let first = oauthbearer::first_message(secret.expose(), &self.extensions);
-                let response = exchange.send(&first.map_err(message)?).await?;
-                if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, secret.expose()) {
-                    // The broker ends the login only after one more message from us (RFC 7628,
-                    // 3.2.3).
-                    exchange.send(&oauthbearer::ERROR_ANSWER).await.ok();
-                    return Err(self.refused(&format!(" ({why})")));
-                }
-                response
-            }
-        };
-        let millis = u64::try_from(last.session_lifetime_ms).unwrap_or(0);
-        Ok((millis > 0).then(|| Duration::from_millis(millis)))
     }
 
-    /// [`Mechanism`] is released, and has no variant for Kerberos.
-    fn kerberos(&self) -> Option<&Kerberos> {
-        match &self.secrets {
-            Secrets::Keytab(kerberos) => Some(kerberos),
-            Secrets::Stored(_) | Secrets::Token(_) => None,
+    fn not_offered(&self, offered: String) -> LoginError {
+        match &self.method {
+            Method::Secret(login) => LoginError::Mechanism {
+                mechanism: login.mechanism,
+                offered,
+            },
+            Method::Kerberos(kerberos) => {
+                kerberos.failed(&format!("the broker offers only {offered}"))
+            }
         }
     }
 
     fn refused(&self, words: &str) -> LoginError {
-        if let Some(kerberos) = self.kerberos() {
-            return kerberos.failed(&format!(
+        match &self.method {
+            Method::Secret(login) => LoginError::Refused {
+                mechanism: login.mechanism,
+                user: login.user.clone(),
+                words: words.to_owned(),
+            },
+            Method::Kerberos(kerberos) => kerberos.failed(&format!(
                 "the broker refuses the ticket{words}: check its clock, its keytab and its rules \
                  for names"
-            ));
-        }
-        LoginError::Refused {
-            mechanism: self.mechanism,
-            user: self.user.clone(),
-            words: words.to_owned(),
+            )),
         }
     }
 }
@@ -332,6 +354,7 @@ impl Exchange<'_> {
         if response.error_code.is_none() {
             return Ok(response);
         }
+
         let text = match response.error_message.as_deref() {
             Some(text) if !text.is_empty() => format!(" ({})", printable(text, SHOWN_CHARS)),
             _ => format!(" with {}", response.error_code),
@@ -339,17 +362,52 @@ impl Exchange<'_> {
         Err(self.login.refused(&text))
     }
 
+    /// Sends the messages of a mechanism with a password or a token. Returns the last response.
+    async fn prove(
+        &self,
+        login: &SecretLogin,
+        secret: &Secret,
+    ) -> Result<SaslAuthenticateResponse, LoginError> {
+        match login.mechanism {
+            Mechanism::Plain => {
+                let first = plain::encode(&login.user, secret.expose());
+                self.send(&first.map_err(message)?).await
+            }
+            Mechanism::ScramSha256 => self.scram(ScramHash::Sha256, login, secret).await,
+            Mechanism::ScramSha512 => self.scram(ScramHash::Sha512, login, secret).await,
+            Mechanism::OauthBearer => self.oauthbearer(login, secret).await,
+        }
+    }
+
+    async fn oauthbearer(
+        &self,
+        login: &SecretLogin,
+        token: &Secret,
+    ) -> Result<SaslAuthenticateResponse, LoginError> {
+        let first = oauthbearer::first_message(token.expose(), &login.extensions);
+        let response = self.send(&first.map_err(message)?).await?;
+
+        if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, token.expose()) {
+            // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
+            self.send(&oauthbearer::ERROR_ANSWER).await.ok();
+            return Err(self.login.refused(&format!(" ({why})")));
+        }
+        Ok(response)
+    }
+
     async fn scram(
         &self,
         hash: ScramHash,
+        login: &SecretLogin,
         secret: &Secret,
     ) -> Result<SaslAuthenticateResponse, LoginError> {
-        let mechanism = self.login.mechanism;
+        let mechanism = login.mechanism;
         let distrust = |source| LoginError::Scram { mechanism, source };
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let mut client =
-            ScramClient::new(hash, &self.login.user, secret.expose(), &nonce).map_err(message)?;
+            ScramClient::new(hash, &login.user, secret.expose(), &nonce).map_err(message)?;
         let challenge = self.send(&client.first_message()).await?.auth_bytes.0;
+
         // Thousands of hashes take long and would delay all other tasks on this thread.
         let (mut client, proof) = tokio::task::spawn_blocking(move || {
             let proof = client.answer(&challenge);
@@ -358,6 +416,7 @@ impl Exchange<'_> {
         .await
         .map_err(message)?;
         let proof = proof.map_err(distrust)?;
+
         let last = self.send(&proof).await?;
         client.finish(&last.auth_bytes.0).map_err(distrust)?;
         Ok(last)

@@ -107,16 +107,18 @@ impl TokenSource {
     /// and its result. `broker` is the address of any broker of the cluster.
     pub(super) async fn token(&self, broker: &str) -> Result<Secret, Arc<TokenError>> {
         let mut kept = self.kept.lock().await;
-        let requested = Instant::now();
+        let requested_at = Instant::now();
         if let Kept::Token { token, until } = &*kept
-            && requested < *until
+            && requested_at < *until
         {
             return Ok(token.clone());
         }
+
         let secret = match &self.origin {
             Origin::Endpoint(endpoint) => endpoint.client_secret().await?,
             Origin::Command(_) | Origin::Cloud(_) => String::new().into(),
         };
+
         let mut refused_before = 0;
         if let Kept::Failure {
             secret: tried,
@@ -126,12 +128,13 @@ impl TokenSource {
         } = &*kept
             && *tried == secret
         {
-            if requested < *until {
+            if requested_at < *until {
                 return Err(Arc::clone(error));
             }
             refused_before = *refusals;
         }
-        match self.obtain(&secret, broker, requested).await {
+
+        match self.obtain(&secret, broker, requested_at).await {
             Ok((token, until)) => {
                 *kept = Kept::Token {
                     token: token.clone(),
@@ -172,7 +175,7 @@ impl TokenSource {
         &self,
         secret: &Secret,
         broker: &str,
-        requested: Instant,
+        requested_at: Instant,
     ) -> Result<(Secret, Instant), TokenError> {
         let late = || format!("nothing within {:?}", self.timeout);
         let (token, lifetime) = match &self.origin {
@@ -193,7 +196,7 @@ impl TokenSource {
         };
         // A session ends with its token, so an old token leads to many renewals. Only the first
         // half of the lifetime is used for new logins.
-        Ok((token, requested + lifetime / 2))
+        Ok((token, requested_at + lifetime / 2))
     }
 }
 
@@ -218,6 +221,7 @@ impl Endpoint {
         if self.sends_raw.load(Ordering::Relaxed) {
             forms.reverse();
         }
+
         let [first, second] = &forms;
         match self.request(first).await {
             Err(error) if error.is_refusal() && first != second => {
@@ -241,6 +245,7 @@ impl Endpoint {
             FORM,
             ("authorization", basic.as_str()),
         ];
+
         let url = &self.client.token_url;
         let body = form(&fields);
         read_token(&self.http.send(Method::POST, url, &headers, &body).await?)
