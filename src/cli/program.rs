@@ -78,8 +78,8 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
         return Err(fail(
             exit::USAGE,
             format_args!(
-                "the file is that of a pair: name the cluster beside this host with --site {source} \
-                 or --site {destination}, or in TRUEMIRROR_SITE"
+                "the file is that of a pair: name the cluster beside this host with --site \
+                 {source} or --site {destination}, or in TRUEMIRROR_SITE"
             ),
         ));
     }

@@ -11,7 +11,7 @@ use truemirror_config::{
 use truemirror_preflight::mirrors::{NotOneMirror, only};
 use truemirror_terminal::arguments::ConfigArgs;
 
-use super::tables::{Marks, mirror_table, written};
+use super::tables::{FillIn, Marks, mirror_table, written};
 
 /// Arguments of `reverse`.
 #[derive(Debug, Args)]
@@ -36,23 +36,25 @@ pub enum ReverseError {
 }
 
 /// Keys of one host or one direction, with the line that replaces them.
-const FILL_IN: [(&str, &str, &str); 3] = [
-    (
-        "destination",
-        "broker_id",
-        "# broker_id = 1     # FILL IN: node.id of the broker beside this process, if there is one",
-    ),
-    (
-        "listener",
-        "advertised",
-        "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address of this \
-         host that the others reach",
-    ),
-    (
-        "group",
-        "member_id",
-        "# member_id = \"NAME\"     # FILL IN with several processes on one host: a unique name",
-    ),
+const FILL_IN: [FillIn; 3] = [
+    FillIn {
+        table: "destination",
+        key: "broker_id",
+        comment: "# broker_id = 1     # FILL IN: node.id of the broker beside this process, if \
+                  there is one",
+    },
+    FillIn {
+        table: "listener",
+        key: "advertised",
+        comment: "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address \
+                  of this host that the others reach",
+    },
+    FillIn {
+        table: "group",
+        key: "member_id",
+        comment: "# member_id = \"NAME\"     # FILL IN with several processes on one host: a \
+                  unique name",
+    },
 ];
 
 /// Comments in front of tables.
@@ -82,6 +84,11 @@ const NOTES: [(&str, &str); 4] = [
     ),
 ];
 
+const MARKS: Marks<'static> = Marks {
+    notes: &NOTES,
+    fill_in: &FILL_IN,
+};
+
 /// The configuration for the way back, as TOML with comments on what must be filled in or checked.
 ///
 /// # Errors
@@ -104,51 +111,65 @@ pub fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<String, Reverse
         }
         .into());
     }
+
     Ok(reversed(&tables, &mirror.name, site)?)
 }
 
 fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, ConfigErrors> {
-    let mut forth = mirror_table(tables, name);
+    let forth = mirror_table(tables, name);
     let named = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
-    let back = named.clone().unwrap_or_else(|| way_back(name));
+    let back = named.unwrap_or_else(|| way_back(name));
     let can_truncate = tables
         .get("destination")
         .is_some_and(|table| table.get("takeover").is_some());
+
     let mut tables = tables_of_way_back(name, &written(tables, &forth, &Marks::default()), site)?;
     let mut mirror = mirror_table(&tables, &back);
-    if forth
+
+    let start = forth
         .get("topics")
-        .and_then(|topics| topics.get("start")?.as_str())
-        .is_some_and(|start| start != "earliest")
-    {
+        .and_then(|topics| topics.get("start")?.as_str());
+    if start.is_some_and(|start| start != "earliest") {
         return Ok(after_late_start(name, tables, mirror));
     }
-    let mut policy = taken(&mut mirror, "policy");
+
+    let mut policy = take_table(&mut mirror, "policy");
     policy.insert("on_divergence".to_owned(), "recreate".into());
     policy.entry("fence_standby").or_insert(true.into());
     mirror.insert("policy".to_owned(), Value::Table(policy));
-    let mut topics = taken(&mut mirror, "topics");
+
+    let mut topics = take_table(&mut mirror, "topics");
     topics
         .entry("on_unselected")
         .or_insert_with(|| "keep".into());
     mirror.insert("topics".to_owned(), Value::Table(topics));
+
+    move_ports(&mut tables);
+    let header = header(name, &forth, &back, can_truncate);
+    Ok(header + &written(&tables, &mirror, &MARKS))
+}
+
+/// The comment at the top, with the keys that the table `forth` of mirror `name` still needs.
+fn header(name: &str, forth: &Table, back: &str, can_truncate: bool) -> String {
     let mut out = format!(
         "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the \
          old source.\n# Look at the lines with FILL IN and CHECK. Then run truemirror check with \
          this file: it says what is missing.\n# Both mirrors run all the time. When either has \
          stopped a topic, the other continues it.\n"
     );
-    if named.is_none() {
+
+    if forth.get("pair").and_then(Value::as_str).is_none() {
         out.push_str(&format!(
             "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. \
              Without it only the first failback begins\n# by itself, and each later one needs: \
              truemirror start --mirror {back} --all\n"
         ));
     }
-    if taken(&mut forth, "policy")
-        .get("on_divergence")
-        .is_none_or(|policy| policy.as_str() == Some("fail"))
-    {
+
+    let on_divergence = forth
+        .get("policy")
+        .and_then(|policy| policy.get("on_divergence"));
+    if on_divergence.is_none_or(|policy| policy.as_str() == Some("fail")) {
         let policy = if can_truncate { "truncate" } else { "recreate" };
         out.push_str(&format!(
             "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and \
@@ -156,30 +177,18 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
              Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
         ));
     }
-    move_ports(&mut tables);
-    let marks = Marks {
-        notes: &NOTES,
-        fill_in: &FILL_IN,
-    };
-    out.push_str(&written(&tables, &mirror, &marks));
-    Ok(out)
+    out
 }
 
 /// This way back is no pair, and must not delete the originals: only they have the older records.
 fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
-    let mut topics = taken(&mut mirror, "topics");
+    let mut topics = take_table(&mut mirror, "topics");
     topics.remove("start");
     mirror.insert("topics".to_owned(), Value::Table(topics));
     mirror.retain(|key, _| !["pair", "policy"].contains(&key));
+
     move_ports(&mut tables);
-    let text = written(
-        &tables,
-        &mirror,
-        &Marks {
-            notes: &NOTES,
-            fill_in: &FILL_IN,
-        },
-    );
+    let text = written(&tables, &mirror, &MARKS);
     format!(
         "# The way back of mirror {name}, whose copies began late. Run it beside the old source \
          after the stop of {name}.\n{text}"
@@ -197,6 +206,8 @@ fn move_ports(tables: &mut Table) {
         bind.filter(|bind| bind.port() != 0)
             .map(|bind| (table, bind))
     });
+
+    // Both ports move by the first step that keeps them valid and away from the old ports.
     let ports: Vec<u16> = binds
         .iter()
         .flatten()
@@ -208,16 +219,17 @@ fn move_ports(tables: &mut Table) {
     };
     let fits = |step: &i16| ports.iter().all(|port| moved(*port, *step).is_some());
     let step = [2, 3, -2, -3].into_iter().find(fits).unwrap_or(0);
+
     for (name, mut bind) in binds.into_iter().flatten() {
         bind.set_port(bind.port().saturating_add_signed(step));
-        let mut table = taken(tables, name);
+        let mut table = take_table(tables, name);
         table.insert("bind".to_owned(), bind.to_string().into());
         tables.insert(name.to_owned(), Value::Table(table));
     }
 }
 
 /// Removes a table and returns it; empty if there is none.
-fn taken(from: &mut Table, key: &str) -> Table {
+fn take_table(from: &mut Table, key: &str) -> Table {
     match from.remove(key) {
         Some(Value::Table(table)) => table,
         _ => Table::new(),

@@ -7,16 +7,23 @@ use toml::{Table, Value};
 pub struct Marks<'m> {
     /// Tables, and the lines in front of them.
     pub notes: &'m [(&'m str, &'m str)],
-    /// Tables and keys that are left out, and the comment in their place.
-    pub fill_in: &'m [(&'m str, &'m str, &'m str)],
+    pub fill_in: &'m [FillIn],
+}
+
+/// A key that is left out, and the comment in its place.
+#[derive(Clone, Copy, Debug)]
+pub struct FillIn {
+    pub table: &'static str,
+    pub key: &'static str,
+    pub comment: &'static str,
 }
 
 /// A copy of the `[[mirror]]` table with this name; empty if there is none.
 pub fn mirror_table(tables: &Table, name: &str) -> Table {
     let mirrors = tables.get("mirror").and_then(Value::as_array);
     let mut mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
-    let found = mirrors.find(|mirror| mirror.get("name").and_then(Value::as_str) == Some(name));
-    found.cloned().unwrap_or_default()
+    let mirror = mirrors.find(|mirror| mirror.get("name").and_then(Value::as_str) == Some(name));
+    mirror.cloned().unwrap_or_default()
 }
 
 /// The text of a configuration with one mirror. `[destination]` comes first.
@@ -26,15 +33,15 @@ pub fn written(tables: &Table, mirror: &Table, marks: &Marks<'_>) -> String {
         tables.iter().partition(|(name, _)| *name == "destination");
     for (name, value) in first.into_iter().chain(others) {
         if let Value::Table(values) = value {
-            table(&mut out, name, values, marks);
+            write_table(&mut out, name, values, marks);
         }
     }
-    table(&mut out, "mirror", mirror, marks);
+    write_table(&mut out, "mirror", mirror, marks);
     out
 }
 
 /// Writes a table and the tables in it.
-fn table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) {
+fn write_table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) {
     out.push('\n');
     for (_, note) in marks.notes.iter().filter(|(table, _)| *table == path) {
         out.push_str(note);
@@ -44,19 +51,21 @@ fn table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) {
         "mirror" => "[[mirror]]\n".to_owned(),
         path => format!("[{path}]\n"),
     });
-    let fill_in = marks.fill_in.iter().filter(|(table, _, _)| *table == path);
+
+    let fill_in = marks.fill_in.iter().filter(|entry| entry.table == path);
     for (key, value) in values.iter().filter(|(_, value)| !value.is_table()) {
-        if !fill_in.clone().any(|(_, known, _)| known == key) {
+        if !fill_in.clone().any(|entry| entry.key == key) {
             out.push_str(&format!("{key} = {}\n", literal(value)));
         }
     }
-    for (_, _, line) in fill_in {
-        out.push_str(line);
+    for entry in fill_in {
+        out.push_str(entry.comment);
         out.push('\n');
     }
+
     for (key, value) in values {
         if let Value::Table(inner) = value {
-            table(out, &format!("{path}.{key}"), inner, marks);
+            write_table(out, &format!("{path}.{key}"), inner, marks);
         }
     }
 }
@@ -71,9 +80,9 @@ fn literal(value: &Value) -> String {
         Value::Float(number) => format!("{number:?}"),
         Value::Boolean(flag) => flag.to_string(),
         Value::Datetime(time) => time.to_string(),
-        Value::Array(all) => {
-            let all: Vec<String> = all.iter().map(literal).collect();
-            format!("[{}]", all.join(", "))
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(literal).collect();
+            format!("[{}]", items.join(", "))
         }
         Value::Table(fields) => {
             let fields = fields.iter();

@@ -35,24 +35,25 @@ fn target_of(module: &str) -> Option<String> {
 
 /// Translates the directives of `RUST_LOG` or `log.level` from targets to module paths.
 pub(super) fn directives_for_modules(directives: &str) -> String {
-    let mut ours: Vec<(&str, &str)> = directives
+    let mut own_directives: Vec<(&str, &str)> = directives
         .split(',')
         .map(str::trim)
-        .map(|one| one.split_at(one.find(['=', '[']).unwrap_or(one.len())))
-        .filter(|(wanted, _)| wanted.starts_with("truemirror::"))
+        .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
+        .filter(|(requested, _)| requested.starts_with("truemirror::"))
         .collect();
-    // Of two directives for one path the later applies, and the longer target must win.
-    ours.sort_by_key(|(wanted, _)| wanted.len());
-    let mut all = vec![directives.to_owned()];
-    for (wanted, level) in ours {
+    // Of two directives for directive path the later applies, and the longer target must win.
+    own_directives.sort_by_key(|(requested, _)| requested.len());
+
+    let mut translated = vec![directives.to_owned()];
+    for (requested, level) in own_directives {
         for (path, target) in TARGETS {
-            let below = wanted
+            let below = requested
                 .strip_prefix(target)
-                .or_else(|| target.starts_with(wanted).then_some(""));
-            all.extend(below.map(|below| format!("{path}{below}{level}")));
+                .or_else(|| target.starts_with(requested).then_some(""));
+            translated.extend(below.map(|below| format!("{path}{below}{level}")));
         }
     }
-    all.join(",")
+    translated.join(",")
 }
 
 /// A format whose lines have the target in place of the module path.

@@ -15,7 +15,7 @@ use super::text::{Detected, Draft, shortened, usual};
 use super::{InitError, print};
 
 /// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
-const LIMIT: Duration = Duration::from_secs(60);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The most topics that get a line of their own.
 const EXPLAINED: usize = 10;
@@ -28,37 +28,16 @@ pub(super) async fn report(
     destination: &Detected,
 ) -> Result<(), InitError> {
     let copies = names(mirror, draft);
-    let selected: Vec<&str> = copies.iter().map(|name| &**name).collect();
-    let is_dropped = |name: &&str| {
-        draft.settings.copied_today.matches(name)
-            && !copies.contains(&mirror.topics.filter.prefix.copy(name))
-    };
-    let dropped: Vec<_> = draft
-        .source
-        .metadata
-        .topics
-        .keys()
-        .map(|name| &**name)
-        .filter(is_dropped)
-        .collect();
-    if !dropped.is_empty() {
-        print(&format!(
-            "MirrorMaker 2 copies these topics, and mirror {} does not: {}\n",
-            mirror.name,
-            dropped.join(", ")
-        ))?;
-    }
+    report_dropped(mirror, draft, &copies)?;
+
     let exists = |name: &str| destination.metadata.topics.contains_key(name);
-    let renamed = draft
-        .prefix
-        .iter()
-        .flat_map(|prefix| selected.iter().map(move |name| format!("{prefix}{name}")));
-    let renamed: Vec<String> = renamed.filter(|name| exists(name)).collect();
-    let same: Vec<&str> = selected
-        .iter()
-        .copied()
-        .filter(|name| exists(name))
-        .collect();
+    let names = copies.iter().map(|name| &**name);
+    let same: Vec<&str> = names.clone().filter(|name| exists(name)).collect();
+    let mut renamed = Vec::new();
+    if let Some(prefix) = &draft.prefix {
+        let old_names = names.map(|name| format!("{prefix}{name}"));
+        renamed.extend(old_names.filter(|name| exists(name)));
+    }
 
     print(&format!("existing copies of mirror {}:\n", mirror.name))?;
     let mut lines = Vec::new();
@@ -66,9 +45,9 @@ pub(super) async fn report(
         let topics = counted(same.len(), "topic");
         print(&format!(
             "  comparing {topics} with the source, for at most {} s\n",
-            LIMIT.as_secs()
+            COMPARISON_TIMEOUT.as_secs()
         ))?;
-        let planned = timeout(LIMIT, plan(config, Some(mirror.name.as_str()))).await;
+        let planned = timeout(COMPARISON_TIMEOUT, plan(config, Some(mirror.name.as_str()))).await;
         match planned {
             Ok(Ok(planned)) => lines = verdicts(&same, &planned.rows),
             Ok(Err(_)) | Err(_) => lines.push(
@@ -98,16 +77,41 @@ pub(super) async fn report(
                 .to_owned(),
         );
     }
+
     for line in lines {
         print(&format!("  {line}\n"))?;
     }
     Ok(())
 }
 
+/// Names the topics that MirrorMaker 2 copies, and that have no copy among `copies`.
+fn report_dropped(
+    mirror: &Mirror,
+    draft: &Draft,
+    copies: &BTreeSet<Arc<str>>,
+) -> Result<(), InitError> {
+    let is_dropped = |name: &&str| {
+        draft.settings.copied_today.matches(name)
+            && !copies.contains(&mirror.topics.filter.prefix.copy(name))
+    };
+    let names = draft.source.metadata.topics.keys().map(|name| &**name);
+    let dropped: Vec<_> = names.filter(is_dropped).collect();
+    if dropped.is_empty() {
+        return Ok(());
+    }
+
+    print(&format!(
+        "MirrorMaker 2 copies these topics, and mirror {} does not: {}\n",
+        mirror.name,
+        dropped.join(", ")
+    ))
+}
+
 /// The lines for topics that both clusters have, from the rows of a plan.
 fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
     let mut continued = Vec::new();
     let mut others = Vec::new();
+
     // A cluster that did not answer has the only row.
     let silent = rows
         .iter()
@@ -130,6 +134,7 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
             Some(_) | None => continued.push(topic),
         }
     }
+
     let mut lines = Vec::new();
     if !continued.is_empty() {
         lines.push(format!("can be continued: {}", shortened(&continued)));
@@ -155,18 +160,19 @@ pub(super) fn names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
 
 /// Warns of topics that several mirrors would copy to one name.
 pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
-    let all: Vec<_> = config
+    let by_mirror: Vec<_> = config
         .mirrors
         .iter()
         .zip(drafts)
         .map(|(mirror, draft)| (&mirror.name, names(mirror, draft)))
         .collect();
-    for (one, topics) in &all {
-        for (other, theirs) in all.iter().filter(|(other, _)| one < other) {
+
+    for (name, topics) in &by_mirror {
+        for (other, theirs) in by_mirror.iter().filter(|(other, _)| name < other) {
             let both = Vec::from_iter(topics.intersection(theirs));
             if !both.is_empty() {
                 print(&format!(
-                    "WARNING: mirrors {one} and {other} both select {}: give each a \
+                    "WARNING: mirrors {name} and {other} both select {}: give each a \
                      mirror.topics.prefix\n",
                     shortened(&both)
                 ))?;

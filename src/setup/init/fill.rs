@@ -16,20 +16,21 @@ use truemirror_preflight::survey::{Pair, connect, state};
 use super::{InitError, print};
 
 /// Time limit for the estimate of one mirror.
-const LIMIT: Duration = Duration::from_secs(30);
+const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most topics that get a line of their own.
 const SHOWN: usize = 10;
 
 /// Prints nothing if the mirror has no such offsets worth a line.
 pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {
-    let lines = match timeout(LIMIT, Box::pin(read(config, mirror))).await {
+    let lines = match timeout(ESTIMATE_TIMEOUT, Box::pin(estimate_costs(config, mirror))).await {
         Ok(Some(costs)) => lines_of(costs),
         Ok(None) | Err(_) => vec!["not estimated: truemirror check shows their time".to_owned()],
     };
     if lines.is_empty() {
         return Ok(());
     }
+
     let text = lines.join("\n").replace('\n', "\n  ");
     print(&format!(
         "offsets without records in mirror {}:\n  {text}\n",
@@ -38,12 +39,13 @@ pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitE
 }
 
 /// `None` if a cluster does not respond.
-async fn read(config: &Config, mirror: &Mirror) -> Option<Costs> {
+async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
     let source = connect(Endpoint::source(config, mirror)).await.ok()?;
     let Ok(destination) = connect(Endpoint::destination(config)).await else {
         source.cluster.close().await;
         return None;
     };
+
     let upstream = state::of_source(&config.state, &source).await;
     let pair = Pair {
         config,
@@ -53,9 +55,11 @@ async fn read(config: &Config, mirror: &Mirror) -> Option<Costs> {
         states: &ReadModel::default(),
         upstream: &upstream,
     };
+
     let selected = pair.selected().into_iter();
     let topics: Vec<_> = selected.map(|(name, _)| Arc::clone(name)).collect();
     let costs = estimate(&pair, &topics, &BTreeSet::new()).await;
+
     source.cluster.close().await;
     destination.cluster.close().await;
     Some(costs)
@@ -66,6 +70,7 @@ fn lines_of(costs: Costs) -> Vec<String> {
     let mut topics = costs.topics;
     topics.retain(|cost| cost.is_notable());
     topics.sort_by_key(|cost| (cost.refusal.is_none(), Reverse(cost.time)));
+
     let shown = topics.iter().take(SHOWN);
     let mut lines: Vec<String> = shown
         .map(|cost| match cost.refusal {
@@ -77,7 +82,8 @@ fn lines_of(costs: Costs) -> Vec<String> {
         let more = topics.len().saturating_sub(SHOWN);
         lines.push(format!("truemirror check shows {more} more"));
     }
-    let (total, faster) = costs.total.map(|all| (all.found, all.faster)).unzip();
+
+    let (total, faster) = costs.total.map(|total| (total.found, total.faster)).unzip();
     lines.extend(total);
     // The remedy of a refusal has the faster method too.
     let remedy = topics.into_iter().find_map(|cost| cost.refusal);

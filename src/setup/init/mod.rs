@@ -7,6 +7,7 @@ mod copies;
 mod distance;
 mod files;
 mod fill;
+mod interview;
 mod missing;
 mod mm2;
 mod old_copies;
@@ -19,27 +20,18 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use truemirror_config::{Config, ConfigErrors, is_topic_name};
+use truemirror_config::{Config, ConfigErrors};
 use truemirror_domain::address::BadAddress;
-use truemirror_domain::side::Side;
 use truemirror_host::boxed;
-use truemirror_kafka::cluster::Metadata;
 use truemirror_terminal::output::counted;
-use truemirror_terminal::selection::{Selection, literal, topic_list};
 use truemirror_terminal::stdin::StdinError;
 
 pub use self::arguments::{InitArgs, Servers};
-use self::cluster_input::{Given, detect};
 use self::files::Files;
+use self::interview::{choose_names, detect_clusters, draft};
 use self::prompt::Prompt;
-use self::request::{Request, request};
-use self::security::Keys;
-use self::text::{Detected, Draft, Settings, configuration, shortened, usual};
-
-/// The default name of the mirror.
-const USUAL_NAME: &str = "source-to-destination";
-
-const WAY_BACK: &str = "Do you want to switch back later? truemirror then runs at both clusters.";
+use self::request::request;
+use self::text::{Detected, Draft, configuration};
 
 /// Why `init` wrote no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +50,10 @@ pub enum InitError {
     #[error("{0}")]
     Import(String),
     /// The file exists.
-    #[error("{} exists: to replace it, add --force; to keep it, choose another file with --config", path.display())]
+    #[error(
+        "{} exists: to replace it, add --force; to keep it, choose another file with --config",
+        path.display()
+    )]
     Exists {
         /// The file.
         path: PathBuf,
@@ -124,6 +119,7 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
             "--pair is for two clusters, but the file has several sources".to_owned(),
         ));
     }
+
     let path = args.config.config.as_path();
     let prompt = Prompt::open()?;
     let prompt = prompt.as_ref();
@@ -143,68 +139,36 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
         }
         files.write_password(place, text).map_err(refused)?;
     }
+
     choose_names(&mut request, args, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
-    if let Some(from) = args.from.as_ref().filter(|_| !request.notes.is_empty()) {
+    if let Some(from) = &args.from
+        && !request.notes.is_empty()
+    {
         let from = from.display();
         let notes = request.notes.join("\n  ");
         print(&format!(
             "not taken from {from}, or different:\n  {notes}\n"
         ))?;
     }
-    let (destination, drafts) = Box::pin(complete(&request, args, prompt, &mut files)).await?;
+
+    let (sources, destination) = Box::pin(detect_clusters(&request, prompt, &mut files)).await?;
+    let mut drafts = Vec::new();
+    for (mirror, source) in request.mirrors.iter().zip(sources) {
+        drafts.push(draft(mirror, source, &destination, args, prompt)?);
+    }
+
     let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text, None)?;
     files.write_config(&text, exists).map_err(refused)?;
 
-    let shown = path.display();
-    for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
-        let topics = counted(copies::names(mirror, draft).len(), "topic");
-        print(&format!(
-            "wrote {shown}: mirror {}, {topics}\n",
-            mirror.name
-        ))?;
-    }
-    for mirror in &config.mirrors {
-        fill::report(&config, mirror).await?;
-        Box::pin(distance::report(&config, mirror)).await?;
-    }
+    report_mirrors(path, &config, &drafts).await?;
     if let Some(from) = &args.from {
-        let from = request
-            .logins
-            .as_ref()
-            .map_or(from, |(file, _)| file)
-            .display();
-        copies::report_rivals(&config, &drafts)?;
-        for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
-            copies::report(&config, mirror, draft, &destination).await?;
-        }
-        if drafts
-            .iter()
-            .map(|draft| &draft.source)
-            .chain([&destination])
-            .any(|end| end.keys.properties_file().is_some())
-        {
-            print(&format!(
-                "keep {from}: truemirror reads TLS and logins from it\n"
-            ))?;
-        }
+        let login_file = request.logins.as_ref().map_or(from, |(file, _)| file);
+        report_import(login_file, &config, &drafts, &destination).await?;
     }
-    print(&format!("next:  truemirror check --config {shown}\n"))?;
-    let sites = drafts
-        .first()
-        .and_then(|draft| draft.settings.pair.as_ref());
-    for site in sites.map_or_else(
-        || vec![String::new()],
-        |sites| {
-            sites
-                .iter()
-                .map(|(_, site)| format!(" --site {site}   # beside {site}"))
-                .collect()
-        },
-    ) {
-        print(&format!("       truemirror run --config {shown}{site}\n"))?;
-    }
+    print_next_steps(path, &drafts)?;
+
     let wants_check = match prompt {
         Some(prompt) => prompt.confirm("Run truemirror check now? It changes nothing.", "yes")?,
         None => false,
@@ -212,146 +176,58 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     Ok(wants_check.then_some(config))
 }
 
-/// Decides whether copies get the prefix that MirrorMaker 2 gives them.
-fn choose_names(
-    request: &mut Request,
-    args: &InitArgs,
-    prompt: Option<&Prompt>,
-) -> Result<(), InitError> {
-    let Some(prefix) = request
-        .mirrors
-        .iter()
-        .find_map(|mirror| mirror.prefix.clone())
-    else {
-        return Ok(());
-    };
-    let keeps = match prompt.filter(|_| !args.keep_prefix && args.pair.is_none()) {
-        Some(prompt) => prompt.confirm(
-            &format!("MirrorMaker 2 calls the copy of orders {prefix}orders. Keep such names?"),
-            "yes",
-        )?,
-        None => args.keep_prefix,
-    };
-    for mirror in request.mirrors.iter_mut().filter(|_| keeps) {
-        mirror.settings.prefix = mirror.prefix.take();
+/// Prints the mirrors of the written file, and what will make them slow.
+async fn report_mirrors(path: &Path, config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
+    let path = path.display();
+    for (mirror, draft) in config.mirrors.iter().zip(drafts) {
+        let topics = counted(copies::names(mirror, draft).len(), "topic");
+        print(&format!("wrote {path}: mirror {}, {topics}\n", mirror.name))?;
     }
-    if !keeps {
-        request.notes.push(format!(
-            "replication.policy.class: topics keep their names; the copy of orders is orders, not \
-             {prefix}orders. See --keep-prefix"
-        ));
+
+    for mirror in &config.mirrors {
+        fill::report(config, mirror).await?;
+        Box::pin(distance::report(config, mirror)).await?;
     }
     Ok(())
 }
 
-/// Looks at the clusters, and prompts for all that the request lacks.
-async fn complete(
-    request: &Request,
-    args: &InitArgs,
-    prompt: Option<&Prompt>,
-    files: &mut Files,
-) -> Result<(Detected, Vec<Draft>), InitError> {
-    let mut sources = Vec::new();
-    let mut like = Keys::default();
-    for mirror in &request.mirrors {
-        let source = detect(Side::Source, &mirror.source, &like, prompt, files).await?;
-        if let Some(why) = source.why_no_topics() {
-            print(&format!("  {why}\n"))?;
-        }
-        like = source.keys.clone();
-        sources.push(source);
+/// Prints what becomes of the copies and of the file of MirrorMaker 2.
+async fn report_import(
+    login_file: &Path,
+    config: &Config,
+    drafts: &[Draft],
+    destination: &Detected,
+) -> Result<(), InitError> {
+    copies::report_rivals(config, drafts)?;
+    for (mirror, draft) in config.mirrors.iter().zip(drafts) {
+        copies::report(config, mirror, draft, destination).await?;
     }
-    let mut destination = detect(
-        Side::Destination,
-        &request.destination,
-        &like,
-        prompt,
-        files,
-    )
-    .await?;
-    while let Some(id) = destination.metadata.cluster_id.clone()
-        && sources
-            .iter()
-            .any(|source| source.metadata.cluster_id.as_ref() == Some(&id))
-    {
-        let error = InitError::SameCluster { id };
-        let Some(prompt) = prompt else {
-            return Err(error);
-        };
-        prompt.show(&format!("  {error}"))?;
-        let given = Given {
-            servers: Servers::default(),
-            keys: request.destination.keys.clone(),
-        };
-        destination = detect(Side::Destination, &given, &like, Some(prompt), files).await?;
+
+    let reads_file = |cluster: &Detected| cluster.keys.properties_file().is_some();
+    if reads_file(destination) || drafts.iter().any(|draft| reads_file(&draft.source)) {
+        let file = login_file.display();
+        print(&format!(
+            "keep {file}: truemirror reads TLS and logins from it\n"
+        ))?;
     }
-    let mut drafts = Vec::new();
-    for (mirror, source) in request.mirrors.iter().zip(sources) {
-        let topics = topics(&mirror.topics, &source.metadata, prompt)?;
-        let mut settings = Settings {
-            pair: args.pair.clone(),
-            copies_acls: args.copy_acls,
-            ..mirror.settings.clone()
-        };
-        if let Some(prompt) = prompt.filter(|_| settings.pair.is_none() && mirror.name.is_none())
-            && prompt.confirm(WAY_BACK, "yes")?
-        {
-            settings.pair = Some(prompt.read(
-                "Names of the source and the destination",
-                Some("main,backup"),
-                arguments::cluster_names,
-            )?);
-        }
-        if let Some(prompt) = prompt.filter(|_| {
-            !settings.copies_acls && source.may_hide_topics && destination.may_hide_topics
-        }) {
-            settings.copies_acls = prompt.confirm(
-                "Copy the ACLs, so that applications can work at the destination?",
-                "yes",
-            )?;
-        }
-        let given = mirror.name.clone().or_else(|| {
-            settings
-                .pair
-                .as_ref()
-                .map(|names| format!("{}-to-{}", names.source, names.destination))
-        });
-        if settings.pair.is_some()
-            && let Some(prefix) = &mirror.prefix
-        {
-            let patterns = old_copies::patterns(prefix, &source.metadata, &destination.metadata);
-            if !patterns.is_empty() {
-                print(&format!(
-                    "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back \
-                     to the source\n",
-                    shortened(&patterns)
-                ))?;
-            }
-            settings.exclude.extend(patterns);
-        }
-        drafts.push(Draft {
-            topics,
-            name: name(given.as_deref(), prompt)?,
-            source,
-            settings,
-            prefix: mirror.prefix.clone(),
-        });
-    }
-    Ok((destination, drafts))
+    Ok(())
 }
 
-fn name(given: Option<&str>, prompt: Option<&Prompt>) -> Result<String, StdinError> {
-    let (None, Some(prompt)) = (given, prompt) else {
-        return Ok(given.unwrap_or(USUAL_NAME).to_owned());
+fn print_next_steps(path: &Path, drafts: &[Draft]) -> Result<(), InitError> {
+    let path = path.display();
+    print(&format!("next:  truemirror check --config {path}\n"))?;
+
+    let run = format!("       truemirror run --config {path}");
+    let pair = drafts
+        .first()
+        .and_then(|draft| draft.settings.pair.as_ref());
+    let Some(sites) = pair else {
+        return print(&format!("{run}\n"));
     };
-    let question = "Name of the mirror, for commands and metrics";
-    prompt.read(question, Some(USUAL_NAME), |name| {
-        if is_topic_name(name) {
-            Ok(name.to_owned())
-        } else {
-            Err("allowed: 1 to 249 of the characters a-z A-Z 0-9 . _ -".to_owned())
-        }
-    })
+    for (_, site) in sites.iter() {
+        print(&format!("{run} --site {site}   # beside {site}\n"))?;
+    }
+    Ok(())
 }
 
 fn may_replace(path: &Path, prompt: Option<&Prompt>) -> Result<(), InitError> {
@@ -362,44 +238,6 @@ fn may_replace(path: &Path, prompt: Option<&Prompt>) -> Result<(), InitError> {
             path: path.to_owned(),
         }),
     }
-}
-
-/// The expressions for `mirror.topics.include`.
-fn topics(
-    given: &[String],
-    source: &Metadata,
-    prompt: Option<&Prompt>,
-) -> Result<Vec<String>, InitError> {
-    if !given.is_empty() {
-        return Ok(given.to_vec());
-    }
-    let all: Vec<&str> = usual(source).into_keys().collect();
-    let everything = || all.iter().map(|name| literal(name)).collect();
-    let Some(prompt) = prompt else {
-        return if all.is_empty() {
-            Err(InitError::NoTopics)
-        } else {
-            Ok(everything())
-        };
-    };
-    let default = (!all.is_empty()).then(|| format!("all {}", all.len()));
-    if default.is_some() {
-        prompt.show(&format!("  topics of the source: {}", shortened(&all)))?;
-    } else {
-        prompt.show("  .* includes all topics, also those of the future")?;
-    }
-    let chosen = prompt.read(
-        "Topics to mirror: names or regular expressions, separated by commas",
-        default.as_deref(),
-        |answer| {
-            if Some(answer) == default.as_deref() {
-                return Ok(everything());
-            }
-            let list = topic_list(answer)?;
-            Ok(Selection::new(&[list], false).included())
-        },
-    )?;
-    Ok(chosen)
 }
 
 fn print(text: &str) -> Result<(), InitError> {

@@ -45,7 +45,11 @@ impl Detected {
 
     /// Why the source shows no topic that a mirror can have; `None` if it shows one.
     pub(super) fn why_no_topics(&self) -> Option<String> {
-        let why = if self.may_hide_topics {
+        if !usual(&self.metadata).is_empty() {
+            return None;
+        }
+
+        Some(if self.may_hide_topics {
             format!(
                 "the source shows no topics: it has an authorizer, which hides each topic on \
                  which {} lacks the right Describe. truemirror check prints the commands that \
@@ -55,8 +59,7 @@ impl Detected {
         } else {
             "the source has no topics but internal ones; it has no authorizer that could hide some"
                 .to_owned()
-        };
-        usual(&self.metadata).is_empty().then_some(why)
+        })
     }
 }
 
@@ -112,8 +115,11 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         .unwrap_or_default();
     let mirrors: Vec<String> = mirrors
         .iter()
-        .map(|draft| mirror(draft) + &acls(draft, destination) + &sites(draft, destination))
+        .map(|draft| {
+            mirror_tables(draft) + &acl_table(draft, destination) + &site_tables(draft, destination)
+        })
         .collect();
+
     format!(
         r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
 # After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
@@ -134,7 +140,7 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
 }
 
 /// The tables of one mirror.
-fn mirror(draft: &Draft) -> String {
+fn mirror_tables(draft: &Draft) -> String {
     let source = &draft.source;
     let settings = &draft.settings;
     let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
@@ -143,6 +149,7 @@ fn mirror(draft: &Draft) -> String {
             value(id)
         )
     });
+
     let seconds = |number: u32| format!("\"{number}s\"");
     let patterns = |texts: &[String]| (!texts.is_empty()).then(|| list(texts));
     let topic_keys = lines([
@@ -154,6 +161,7 @@ fn mirror(draft: &Draft) -> String {
             settings.replication_factor.map(|factor| factor.to_string()),
         ),
     ]);
+
     let mut groups = lines([
         ("sync", settings.skips_groups.then(|| "false".to_owned())),
         ("include", patterns(&settings.groups)),
@@ -163,6 +171,7 @@ fn mirror(draft: &Draft) -> String {
     if !groups.is_empty() {
         groups.insert_str(0, "\n[mirror.groups]\n");
     }
+
     format!(
         r#"[[mirror]]
 name = {name}   # in commands and metrics
@@ -198,11 +207,14 @@ fn name_line(draft: &Draft, side: Side) -> String {
     lines([("name", names.map(|names| value(&names[side])))])
 }
 
-fn acls(draft: &Draft, destination: &Detected) -> String {
-    let off = match draft.settings.copies_acls {
-        true => "",
-        false if draft.source.may_hide_topics && destination.may_hide_topics => "# ",
-        false => return String::new(),
+/// Without `--copy-acls`, the table is a comment if both clusters may have an authorizer.
+fn acl_table(draft: &Draft, destination: &Detected) -> String {
+    let off = if draft.settings.copies_acls {
+        ""
+    } else if draft.source.may_hide_topics && destination.may_hide_topics {
+        "# "
+    } else {
+        return String::new();
     };
     format!(
         "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a \
@@ -211,28 +223,25 @@ fn acls(draft: &Draft, destination: &Detected) -> String {
 }
 
 /// The tables that make the file that of a pair.
-fn sites(draft: &Draft, destination: &Detected) -> String {
-    let Some([from, to]) = draft
-        .settings
-        .pair
-        .as_ref()
-        .map(|names| [key(&names.source), key(&names.destination)])
-    else {
+fn site_tables(draft: &Draft, destination: &Detected) -> String {
+    let Some(names) = &draft.settings.pair else {
         return String::new();
     };
-    let fence = match draft.source.may_hide_topics || destination.may_hide_topics {
-        true => {
-            "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from \
-             writing to the standby\n"
-        }
-        false => "",
+    let from = key(&names.source);
+    let to = key(&names.destination);
+
+    let fence = if draft.source.may_hide_topics || destination.may_hide_topics {
+        "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from writing \
+         to the standby\n"
+    } else {
+        ""
     };
-    let is_one_host = draft
-        .source
-        .servers
-        .iter()
-        .chain(&destination.servers)
-        .all(|one| ["localhost", "127.0.0.1", "::1"].contains(&&*one.host));
+
+    // If both sites run on this host, the second one needs other ports.
+    let mut servers = draft.source.servers.iter().chain(&destination.servers);
+    let is_one_host =
+        servers.all(|server| ["localhost", "127.0.0.1", "::1"].contains(&&*server.host));
+
     let keys = lines([
         (
             "mirror.source.cluster_id",
@@ -244,6 +253,7 @@ fn sites(draft: &Draft, destination: &Detected) -> String {
         ),
         ("http.bind", is_one_host.then(|| value("127.0.0.1:9497"))),
     ]);
+
     format!(
         r"{fence}
 # Both sites run this file. At {from}, source and destination change places. These tables have the keys that differ.
@@ -271,16 +281,16 @@ fn list(entries: &[impl ToString]) -> String {
 
 /// An invalid pattern matches nothing. Parsing the configuration reports it later.
 pub(super) fn filter(include: &[String], exclude: &[String]) -> TopicFilter {
-    let [include, exclude] = [include, exclude].map(|texts| {
+    let compile = |texts: &[String]| {
         let mut patterns = NamePatterns::default();
         for text in texts {
             patterns.push(text).ok();
         }
         patterns
-    });
+    };
     TopicFilter {
-        include,
-        exclude,
+        include: compile(include),
+        exclude: compile(exclude),
         ..TopicFilter::default()
     }
 }
@@ -298,14 +308,16 @@ pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
 /// One line for each pattern, with what it matches now.
 fn included(draft: &Draft) -> String {
     let source = &draft.source.metadata;
-    let all = filter(&draft.topics, &draft.settings.exclude);
+    let name_filter = filter(&draft.topics, &draft.settings.exclude);
+
     // A map of topics for each pattern, because a pattern can be listed twice.
     let mut by_pattern: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
-    for (name, topic) in TopicSelector::new(&draft.name, &all).selected(source) {
-        for text in all.include.matching(name) {
+    for (name, topic) in TopicSelector::new(&draft.name, &name_filter).selected(source) {
+        for text in name_filter.include.matching(name) {
             by_pattern.entry(text).or_default().insert(name, topic);
         }
     }
+
     let mut lines = String::new();
     for text in &draft.topics {
         let topics = by_pattern.get(text.as_str()).into_iter().flatten();
