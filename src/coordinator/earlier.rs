@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use truemirror_domain::failback::history::{Author, Fact, History};
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::failback::history::{Author, AuthoredTurn, History};
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -28,9 +28,9 @@ pub struct Earlier<'a> {
 /// The turns in which mirrors have copied the partitions of a topic.
 #[derive(Debug, Default)]
 struct Turns {
-    by_partition: BTreeMap<i32, Vec<Fact>>,
+    by_partition: BTreeMap<i32, Vec<AuthoredTurn>>,
     /// Stands for partitions without a recorded turn, if the topic as a whole had one.
-    of_topic: Option<Fact>,
+    of_topic: Option<AuthoredTurn>,
 }
 
 /// The topic that a turn has copied, and its copy.
@@ -50,7 +50,7 @@ impl Earlier<'_> {
         source: TopicId,
         destination: TopicId,
         partitions: i32,
-    ) -> Vec<Shared> {
+    ) -> Vec<CommonRecords> {
         let ids = BySide {
             source,
             destination,
@@ -67,8 +67,8 @@ impl Earlier<'_> {
         &self,
         partition: &TopicPartition,
         ids: (TopicId, TopicId),
-        known: Shared,
-    ) -> Shared {
+        known: CommonRecords,
+    ) -> CommonRecords {
         let (source, destination) = ids;
         let ids = BySide {
             source,
@@ -85,7 +85,7 @@ impl Earlier<'_> {
         self.newest(&mut turns, topic, index)
     }
 
-    fn newest(&self, turns: &mut Turns, topic: &Arc<str>, index: i32) -> Shared {
+    fn newest(&self, turns: &mut Turns, topic: &Arc<str>, index: i32) -> CommonRecords {
         let mut facts = turns.by_partition.remove(&index).unwrap_or_default();
         if facts.is_empty() {
             facts.extend(turns.of_topic);
@@ -95,7 +95,7 @@ impl Earlier<'_> {
         let of_other_direction = facts
             .iter_mut()
             .filter(|fact| fact.author == Author::Reverse);
-        for Fact { history, .. } in of_other_direction {
+        for AuthoredTurn { history, .. } in of_other_direction {
             let first = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
             });
@@ -106,7 +106,7 @@ impl Earlier<'_> {
         }
 
         let state = self.here.partition(&key).unwrap_or_default();
-        Shared::of(facts).with_state(&state)
+        CommonRecords::of(facts).with_state(&state)
     }
 
     fn find_turns(&self, topic: &Arc<str>, ids: BySide<TopicId>, partitions: Range<i32>) -> Turns {
@@ -160,7 +160,7 @@ impl Turns {
         let mut add = |index, history: History, author| {
             if ids_of(&history) == ids && partitions.contains(&index) {
                 let facts = self.by_partition.entry(index).or_default();
-                facts.push(Fact { history, author });
+                facts.push(AuthoredTurn { history, author });
             }
         };
 
@@ -211,7 +211,7 @@ impl Turns {
         }
 
         let history = History::unknown(id_pair);
-        let related = related.map(|author| Fact { history, author });
+        let related = related.map(|author| AuthoredTurn { history, author });
         self.of_topic = related.or(self.of_topic);
     }
 }

@@ -10,7 +10,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_domain::topics::desired::{TopicIdentity, Wanted, sight};
+use truemirror_domain::topics::desired::{ConfigChange, TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::consumer_groups::offsets::logs;
@@ -133,7 +133,8 @@ impl Upstream {
                     PartitionState::Unknown | PartitionState::LogTruncation
                 );
             (begins || value.fill_stage != FillStage::None)
-                && sight(topic.destination_topic_id, Some(topic_id), 0) == TopicIdentity::Same
+                && compare_topic_ids(topic.destination_topic_id, Some(topic_id), 0)
+                    == TopicIdentity::Same
         })
     }
 
@@ -148,7 +149,7 @@ impl Upstream {
     /// A mirror records these values before it holds a topic, and removes them after it has
     /// restored the topic. So call this before reading the topic's configs, and again after that
     /// and [`Self::catch_up`]. Use both results.
-    pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<Wanted> {
+    pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<ConfigChange> {
         let Some(model) = self.model() else {
             return Vec::new();
         };
@@ -156,7 +157,8 @@ impl Upstream {
         let records = mirrors.filter_map(|mirror| model.topic(&mirror, topic));
         let of_topic = records.filter(|record| {
             record.recreating.is_some()
-                || sight(record.destination_topic_id, Some(topic_id), 0) == TopicIdentity::Same
+                || compare_topic_ids(record.destination_topic_id, Some(topic_id), 0)
+                    == TopicIdentity::Same
         });
         of_topic
             .flat_map(|record| record.restored_configs)

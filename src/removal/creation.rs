@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::takeover::Tiering;
-use truemirror_domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
+use truemirror_domain::topics::desired::{ConfigChange, Policy, Values, creation, held_configs};
 use truemirror_domain::topics::rescue::rescue_prefix;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective, passes,
@@ -125,7 +125,7 @@ pub(super) async fn hold_obstacle(
         return Ok(None);
     }
 
-    let changes: Vec<Wanted> = held
+    let changes: Vec<ConfigChange> = held
         .into_iter()
         .map(|(key, value)| (key, Some(value)))
         .collect();

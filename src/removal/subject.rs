@@ -9,11 +9,11 @@ use std::time::Duration;
 use truemirror_config::{Mirror, NamePatterns};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::PartitionValue;
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata};
@@ -75,11 +75,11 @@ pub struct Subject<'a> {
     /// The recorded states by partition.
     pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
-    pub shared: &'a [Shared],
+    pub shared: &'a [CommonRecords],
     /// The notes that explain the holes of a topic that is not compacted any more.
     pub compaction: &'a CompactionNotes,
     /// The recorded values that `stop` sets back.
-    pub restored_configs: &'a [Wanted],
+    pub restored_configs: &'a [ConfigChange],
     /// The write fence of a switch hides our right to write. The mirror takes the fence over before
     /// it removes anything.
     pub has_write_fence: bool,
@@ -135,7 +135,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The records of a partition that both logs have from an earlier copy.
-    pub(super) fn earlier_copy(&self, partition: i32) -> Shared {
+    pub(super) fn earlier_copy(&self, partition: i32) -> CommonRecords {
         let position = usize::try_from(partition).ok();
         let shared = position.and_then(|position| self.shared.get(position));
         shared.copied().unwrap_or_default()

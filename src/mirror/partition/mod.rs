@@ -32,7 +32,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::hole_pace::HolePace;
 use truemirror_domain::throughput::lag::UpToDate;
-use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, sight};
+use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_metrics::PartitionMetrics;
@@ -492,7 +492,7 @@ impl Partition {
         let current_id = cx.parts.source.leaders().topic_id(&self.name.topic);
 
         !has_failed_for_good
-            && sight(self.source_topic_id, Some(current_id), 0) == TopicIdentity::Same
+            && compare_topic_ids(self.source_topic_id, Some(current_id), 0) == TopicIdentity::Same
     }
 
     /// True if the partition is STOPPED, but an ACL still denies writes to its topic.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use truemirror_config::Mirror;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::topics::desired::{Step, next_step};
+use truemirror_domain::topics::desired::{TopicAction, next_step};
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
@@ -287,7 +287,7 @@ async fn permissions(
         .partition(|name| {
             let wanted = matched.get(name).map_or(0, count);
             let step = next_step(wanted, there(name).map(count));
-            matches!(step, Step::Grow { .. })
+            matches!(step, TopicAction::Grow { .. })
         });
     // DELETE is for DeleteRecords: the destination's log start follows the source's.
     let to_write = [

@@ -13,8 +13,8 @@ use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
-    Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, next_step,
-    refused_for,
+    ConfigChange, Creation, Policy, SourceConfigs, TopicAction, belongs_to_its_owner, creation,
+    next_step, refused_for,
 };
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
@@ -57,7 +57,7 @@ pub(crate) enum TopicPlan {
         source: SourceConfigs,
         destination: SourceConfigs,
         /// Recorded values that `stop` sets back, if the topic is held.
-        known: Vec<Wanted>,
+        known: Vec<ConfigChange>,
     },
     /// An operator has paused or stopped the topic: `run` leaves it alone.
     Leave(DesiredState),
@@ -296,7 +296,7 @@ fn existing(
     here: Option<&TopicMetadata>,
     source: &Described<SourceTopic>,
     destination: &Described,
-    known: Vec<Wanted>,
+    known: Vec<ConfigChange>,
 ) -> Result<Option<TopicPlan>, TopicPlan> {
     if let Some(here) = here
         && !here.error.is_none()
@@ -305,9 +305,9 @@ fn existing(
         return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
     }
     match (next_step(partitions, here.map(count)), here) {
-        (Step::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
-        (Step::Create, _) | (_, None) => Ok(None),
-        (Step::Grow { .. } | Step::Nothing, Some(here)) => {
+        (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
+        (TopicAction::Create, _) | (_, None) => Ok(None),
+        (TopicAction::Grow { .. } | TopicAction::Nothing, Some(here)) => {
             let source = described(Side::Source, name, source)?;
             let destination = described(Side::Destination, name, destination)?;
             Ok(Some(TopicPlan::Keep {

@@ -17,7 +17,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::{Refusal, describe_some_configs, passes, topic_configs};
 use truemirror_kafka::cluster::{Lane, Topics};
@@ -43,7 +43,7 @@ struct Filled {
     topic_id: TopicId,
     stage: FillStage,
     /// The values to restore, from the read model.
-    restored: Vec<Wanted>,
+    restored: Vec<ConfigChange>,
 }
 
 /// Runs until the mirror stops.
@@ -149,7 +149,7 @@ impl FillConfigs {
         // The read model can lag. The coordinator's response has the values to restore, and gives
         // the right to change the configs.
         let recorded = states.record_fill_configs(&mirror, differing).await;
-        let mut due: Vec<(Arc<str>, Vec<Wanted>)> = Vec::new();
+        let mut due: Vec<(Arc<str>, Vec<ConfigChange>)> = Vec::new();
         for (
             FillTopic {
                 name: topic, own, ..

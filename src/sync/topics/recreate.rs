@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
@@ -61,7 +61,7 @@ pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    history: Vec<Shared>,
+    history: Vec<CommonRecords>,
 ) -> Result<Option<Ready>, StepError> {
     let outcome = act(context, topic, source_topic_id, &history).await;
     // A former coordinator must not write over the reasons of its successor.
@@ -79,7 +79,7 @@ async fn act(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    history: &[Shared],
+    history: &[CommonRecords],
 ) -> Result<Option<Ready>, StepError> {
     let ids = |destination| BySide {
         source: source_topic_id,

@@ -229,7 +229,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     let create = || Work::Prepare {
         partitions: 1,
-        step: truemirror_domain::topics::desired::Step::Create,
+        step: truemirror_domain::topics::desired::TopicAction::Create,
     };
     let mut steps = StepQueue::default();
     for number in 0..250 {
