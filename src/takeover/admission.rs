@@ -41,6 +41,36 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 /// Passwords that are hashed at the same time.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
+/// Why truemirror cannot admit the brokers in the way in which they admit each other.
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error(
+        "the brokers log in to each other with {mechanism} (listener {listener}), and truemirror \
+         can check only PLAIN and SCRAM: set on_divergence = \"recreate\" in place of \
+         \"truncate\", and method = \"append\" in place of \"takeover\""
+    )]
+    UnsupportedMechanism {
+        listener: Arc<str>,
+        mechanism: Arc<str>,
+    },
+    #[error(
+        "the brokers log in to each other (listener {listener}): add the table \
+         [destination.takeover.sasl] with their user and password"
+    )]
+    NoLogin { listener: Arc<str> },
+    #[error("[destination.takeover.sasl]: {}", chain(&**.0))]
+    BadLogin(BoxedError),
+    #[error(
+        "the brokers use TLS among themselves (listener {listener}): add the table \
+         [destination.takeover.tls] with a certificate that they trust"
+    )]
+    NoTls { listener: Arc<str> },
+    #[error("[destination.takeover.tls]: {0}")]
+    BadTls(BoxedError),
+}
+
+type BoxedError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The TLS and the login of our port.
 #[derive(Default)]
 pub(super) struct Admission {
@@ -69,45 +99,37 @@ impl Admission {
             .await
             .map_err(|error| TakeoverError::retriable(CONTEXT, &error))?
             .map_err(|error| TakeoverError::retriable(CONTEXT, &error))?
-            .map_err(TakeoverError::Refused)
+            .map_err(|error| TakeoverError::Refused(error.to_string()))
     }
 
-    fn read(config: &config::Takeover, listener: &BrokerListener) -> Result<Self, String> {
-        let name = &listener.name;
+    fn read(config: &config::Takeover, listener: &BrokerListener) -> Result<Self, SetupError> {
         let mut admission = Self::default();
 
         if let Some(mechanism) = &listener.mechanism {
             let supported =
                 Mechanism::from_name(mechanism).filter(|known| *known != Mechanism::OauthBearer);
             let Some(supported) = supported else {
-                return Err(format!(
-                    "the brokers log in to each other with {mechanism} (listener {name}), and \
-                     truemirror can check only PLAIN and SCRAM: set on_divergence = \"recreate\" \
-                     in place of \"truncate\", and method = \"append\" in place of \"takeover\""
-                ));
+                return Err(SetupError::UnsupportedMechanism {
+                    listener: Arc::clone(&listener.name),
+                    mechanism: Arc::clone(mechanism),
+                });
             };
             let Some(login) = &config.sasl else {
-                return Err(format!(
-                    "the brokers log in to each other (listener {name}): add the table \
-                     [destination.takeover.sasl] with their user and password"
-                ));
+                let listener = Arc::clone(&listener.name);
+                return Err(SetupError::NoLogin { listener });
             };
 
-            let login = Login::read(supported, login)
-                .map_err(|error| format!("[destination.takeover.sasl]: {}", chain(&*error)))?;
+            let login = Login::read(supported, login).map_err(SetupError::BadLogin)?;
             admission.login = Some(login);
         }
 
         if listener.has_tls {
             let Some(tls) = &config.tls else {
-                return Err(format!(
-                    "the brokers use TLS among themselves (listener {name}): add the table \
-                     [destination.takeover.tls] with a certificate that they trust"
-                ));
+                let listener = Arc::clone(&listener.name);
+                return Err(SetupError::NoTls { listener });
             };
             let tls = TlsServer::new("port for brokers", tls, Arc::new(|_| {}));
-            admission.tls =
-                Some(tls.map_err(|fault| format!("[destination.takeover.tls]: {fault}"))?);
+            admission.tls = Some(tls.map_err(|fault| SetupError::BadTls(fault.into()))?);
         }
         Ok(admission)
     }
@@ -167,10 +189,7 @@ struct Login {
 }
 
 impl Login {
-    fn read(
-        mechanism: Mechanism,
-        login: &config::Login,
-    ) -> Result<Self, Box<dyn std::error::Error>> {
+    fn read(mechanism: Mechanism, login: &config::Login) -> Result<Self, BoxedError> {
         let password = read_secret(&login.password)?;
         let hash = mechanism.scram_hash().unwrap_or(ScramHash::Sha256);
         // Kafka's default. Clients of the partition wait while a broker logs in.
@@ -191,24 +210,26 @@ impl Login {
     /// wrong.
     async fn run(&self, peer: &mut Peer) -> io::Result<bool> {
         self.handshake(peer).await?;
-        let (header, first) = peer.request::<SaslAuthenticateRequest>().await?;
+        let (header, first_message) = peer.request::<SaslAuthenticateRequest>().await?;
         let Some(hash) = self.mechanism.scram_hash() else {
-            if !self.is_password(&first.auth_bytes.0).await? {
+            if !self.is_password(&first_message.auth_bytes.0).await? {
                 return Ok(false);
             }
-            return exchange(peer, &header, Vec::new()).await.map(|()| true);
+            return respond_with(peer, &header, Vec::new()).await.map(|()| true);
         };
 
         let (mut server, username) =
-            ScramServer::start(hash, &first.auth_bytes.0).map_err(io::Error::other)?;
+            ScramServer::start(hash, &first_message.auth_bytes.0).map_err(io::Error::other)?;
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let challenge = server.challenge(&self.credential, &nonce);
-        exchange(peer, &header, challenge.map_err(io::Error::other)?).await?;
+        respond_with(peer, &header, challenge.map_err(io::Error::other)?).await?;
 
         let (header, proof) = peer.request::<SaslAuthenticateRequest>().await?;
         match server.verify(&proof.auth_bytes.0) {
-            Ok(last) if username == self.username => {
-                exchange(peer, &header, last).await.map(|()| true)
+            Ok(last_message) if username == self.username => {
+                respond_with(peer, &header, last_message)
+                    .await
+                    .map(|()| true)
             }
             _ => Ok(false),
         }
@@ -253,7 +274,7 @@ impl Login {
     }
 }
 
-async fn exchange(peer: &mut Peer, header: &RequestHeader, message: Vec<u8>) -> io::Result<()> {
+async fn respond_with(peer: &mut Peer, header: &RequestHeader, message: Vec<u8>) -> io::Result<()> {
     let response = SaslAuthenticateResponse {
         auth_bytes: AuthBytes(message.into()),
         ..SaslAuthenticateResponse::default()
@@ -287,7 +308,10 @@ mod tests {
                 mechanism: mechanism.map(Arc::from),
                 is_shared: false,
             };
-            let message = Admission::read(&table, &listener).err().unwrap();
+            let message = Admission::read(&table, &listener)
+                .err()
+                .unwrap()
+                .to_string();
             assert!(message.contains(remedy), "{message}");
         }
     }

@@ -120,20 +120,23 @@ impl Deployment {
             rescue,
             has_pair,
         } = self.settings;
+
         let source = self.source.bootstrap_servers();
         let destination = self.destination.bootstrap_servers();
         let controller = self.destination.address();
         let takeover_port = port + 1_000;
         let from = self.source.state().name;
         let to = self.destination.state().name;
-        let pair = match has_pair {
-            true => format!(r#"pair = "{to}-to-{from}""#),
-            false => String::new(),
+        let pair = if has_pair {
+            format!(r#"pair = "{to}-to-{from}""#)
+        } else {
+            String::new()
         };
         let fill = match self.fill_method {
             Some(method) => format!(r#"fill = {{ method = "{method}", threshold = "0s" }}"#),
             None => String::new(),
         };
+
         let text = format!(
             r#"
             listener.bind = "127.0.0.1:{port}"
@@ -142,7 +145,9 @@ impl Deployment {
 
             [destination]
             bootstrap_servers = {destination:?}
-            takeover = {{ controllers = ["{controller}"], broker_id = 900, bind = "127.0.0.1:{takeover_port}" }}
+            takeover.controllers = ["{controller}"]
+            takeover.broker_id = 900
+            takeover.bind = "127.0.0.1:{takeover_port}"
 
             [[mirror]]
             name = "{name}"
@@ -158,6 +163,7 @@ impl Deployment {
             policy.rescue = {rescue}
             "#
         );
+
         let parse = |text: &String| {
             Config::parse("journey.toml", text, None).unwrap_or_else(|errors| panic!("{errors}"))
         };
@@ -260,12 +266,14 @@ impl Deployment {
             "truemirror {words} --mirror {} --server 127.0.0.1:{port}",
             self.name
         );
+
         async move {
             // A killed command has left its output.
             Output::Stdout.take();
             Output::Stderr.take();
             let command = CommandLine::read(line.split(' ')).unwrap().command;
             let result = call(command).await.map(|code| code == 0);
+
             let output = Output::Stdout.take();
             let errors = Output::Stderr.take();
             let error = result
@@ -273,11 +281,9 @@ impl Deployment {
                 .err()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            next.set(
-                error
-                    .contains("name another one with --server")
-                    .then_some(place + 1),
-            );
+            let advises_other = error.contains("name another one with --server");
+            next.set(advises_other.then_some(place + 1));
+
             if line.contains("describe") || line.contains("status") {
                 debug!("{line}\n{output}{errors}{error}");
             } else {

@@ -66,17 +66,17 @@ impl Process {
     ) -> Self {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
         let metrics = Metrics::new("0").unwrap();
-        let way = Arc::clone(states);
+
+        let reached = Arc::clone(states);
         let handle = states.topic.handle(metrics.clone(), move || {
-            way.request.notify_waiters();
-            let (longest, failing) = match way.is_slow.load(Ordering::Relaxed) {
-                true => (3_000, 30),
-                false => (30, 3),
-            };
+            reached.request.notify_waiters();
+            let is_slow = reached.is_slow.load(Ordering::Relaxed);
+            let (longest, failing) = if is_slow { (3_000, 30) } else { (30, 3) };
             let pause = Duration::from_millis(rng.random_range(0..longest));
-            let mut happens = || rng.random_range(0..100) >= failing;
-            (pause, happens(), happens())
+            let mut arrives = || rng.random_range(0..100) >= failing;
+            (pause, arrives(), arrives())
         });
+
         let witness = Witness::default();
         let clusters = BySide {
             source: cluster(Side::Source, source, Arc::new(Network)),
@@ -87,11 +87,13 @@ impl Process {
         if let Some(threshold) = threshold {
             parts.config.fill.threshold = threshold;
         }
+
         let (frozen, is_frozen) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);
         tasks.spawn(refresh_metadata(parts.source.clone(), contact));
         tasks.spawn(freezable(run(parts, Upstream::default()), is_frozen));
+
         Self {
             witness,
             partitions: (0..count)
@@ -108,28 +110,30 @@ impl Process {
     }
 
     fn publish(&self, change: impl FnOnce(&mut Membership)) -> u64 {
-        let mut now = Membership::clone(&self.membership.borrow());
-        now.round += 1;
-        change(&mut now);
-        let round = now.round;
-        self.membership.send_replace(Arc::new(now));
+        let mut membership = Membership::clone(&self.membership.borrow());
+        membership.round += 1;
+        change(&mut membership);
+        let round = membership.round;
+        self.membership.send_replace(Arc::new(membership));
         round
     }
 
     /// The group has heard of the process, and says whether the partition is the process's.
-    pub(super) fn assign(&self, is_its: bool) {
-        if is_its {
+    pub(super) fn assign(&self, is_owner: bool) {
+        if is_owner {
             self.witness.set_owner(true);
         }
         let has_expired = self.has_expired.swap(false, Ordering::Relaxed);
         self.group.set_contact(true);
-        self.publish(|now| {
-            now.generation = self.states.topic.generation();
-            now.gaps += u64::from(has_expired);
-            now.revoking.clear();
-            now.mirror.clear();
-            now.mirror
-                .extend(self.partitions.iter().filter(|_| is_its).cloned());
+
+        self.publish(|membership| {
+            membership.generation = self.states.topic.generation();
+            membership.gaps += u64::from(has_expired);
+            membership.revoking.clear();
+            membership.mirror.clear();
+            if is_owner {
+                membership.mirror.extend(self.partitions.iter().cloned());
+            }
         });
     }
 
@@ -145,9 +149,9 @@ impl Process {
     }
 
     fn revoke(&self) {
-        let round = self.publish(|now| {
-            now.mirror.clear();
-            now.revoking.extend(self.partitions.iter().cloned());
+        let round = self.publish(|membership| {
+            membership.mirror.clear();
+            membership.revoking.extend(self.partitions.iter().cloned());
         });
         for partition in &self.partitions {
             self.group.revoke(partition, round);
@@ -158,19 +162,16 @@ impl Process {
     pub(super) async fn release(&self) -> bool {
         self.revoke();
         let begun = Instant::now();
-        while self
-            .partitions
-            .iter()
-            .any(|one| self.group.is_revoking(one))
-        {
+        let is_revoking = |partition| self.group.is_revoking(partition);
+        while self.partitions.iter().any(is_revoking) {
             if begun.elapsed() > RELEASE {
                 self.expire();
-                self.publish(|now| now.revoking.clear());
+                self.publish(|membership| membership.revoking.clear());
                 return false;
             }
             sleep(Duration::from_millis(20)).await;
         }
-        self.publish(|now| now.revoking.clear());
+        self.publish(|membership| membership.revoking.clear());
         self.witness.set_owner(false);
         true
     }
