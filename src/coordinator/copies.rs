@@ -32,18 +32,17 @@ impl ReadModel {
         }));
     }
 
-    /// True if the start of this copy is recorded. `ids` has the source first.
+    /// True if the start of this copy is recorded.
     #[doc(hidden)]
-    pub fn has_late_start(&self, mirror: &Arc<str>, topic: &Arc<str>, ids: [TopicId; 2]) -> bool {
-        let [source, destination] = ids;
+    pub fn has_late_start(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        ids: BySide<TopicId>,
+    ) -> bool {
         let note = self.note(&NoteKind::LateStart.of(mirror, topic));
         let start = note.as_ref().and_then(Note::late_start);
-        start.is_some_and(|start| {
-            start.is_about(BySide {
-                source,
-                destination,
-            })
-        })
+        start.is_some_and(|start| start.is_about(ids))
     }
 
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies

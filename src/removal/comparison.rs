@@ -63,7 +63,7 @@ impl Subject<'_> {
             },
             Alignment::Unavailable(message) => Verdict::Unknown(in_partition(&message)),
             Alignment::InUse { reason, .. } => Verdict::Differs(in_partition(&reason)),
-            Alignment::Stop(failure) => {
+            Alignment::Differs(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);
                 let message = in_partition(&recorded.reason.message());
                 match recorded.diverged_at {

@@ -117,7 +117,7 @@ fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, BySide<TopicId>>
             destination: entry.destination_topic_id,
         };
         if !matches!(entry.gate, TopicGate::Failed { .. })
-            && !model.has_late_start(&context.mirror, name, [ids.source, ids.destination])
+            && !model.has_late_start(&context.mirror, name, ids)
         {
             pending.insert(Arc::clone(name), ids);
         }

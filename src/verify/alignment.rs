@@ -35,19 +35,19 @@ const PROOF_BYTES: usize = 64 << 10;
 pub struct Request {
     pub sides: Sides,
     /// Our producer ids on the destination, of every generation so far.
-    pub ours: Vec<ProducerId>,
+    pub own_producer_ids: Vec<ProducerId>,
     /// The next offset of the destination. Everything below it is replicated.
     pub destination_log_end_offset: i64,
     /// True if the partition has been mirrored before. Then the destination's records are ours, or
     /// were compared at that time.
     pub mirrored_before: bool,
     /// The records that both logs have from an earlier copy.
-    pub shared: CommonRecords,
+    pub common: CommonRecords,
     /// See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
     pub stopped_ends: Option<Vec<(i32, i64)>>,
     /// True while the partition is stopped. The destination may then have control records in place
     /// of records of an open transaction.
-    pub stops: bool,
+    pub is_stopping: bool,
     /// True during a bulk fill. The destination may then have fillers in place of holes.
     pub has_bulk_fillers: bool,
 }
@@ -56,9 +56,9 @@ pub struct Request {
 #[derive(Debug)]
 pub enum Alignment {
     /// The destination has the beginning of the source's log, as far as it must be compared.
-    Equal(Agreed),
+    Equal(EqualLogs),
     /// The destination differs.
-    Stop(AlignFailure),
+    Differs(AlignFailure),
     /// The partition ends at `offset` as it was stopped, but clients use another partition of the
     /// topic.
     InUse { offset: i64, reason: String },
@@ -68,7 +68,7 @@ pub enum Alignment {
 
 /// The facts about two logs that agree.
 #[derive(Clone, Debug)]
-pub struct Agreed {
+pub struct EqualLogs {
     /// The end of the destination's log.
     pub destination_log_end_offset: i64,
     /// The source epoch of the last record below the destination's end.
@@ -84,7 +84,7 @@ pub struct Agreed {
     pub source_ends_at: Option<i64>,
     /// The destination has no record that a consumer may have read: it is empty, or has the
     /// beginning of a prefix.
-    pub unread: bool,
+    pub has_no_visible_record: bool,
     /// Transactions whose records were replaced with control records at the destination, and whose
     /// end it does not have yet.
     pub left_out: Vec<Hidden>,
@@ -130,7 +130,7 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
     };
 
     let failure = match request.compare(bounds).await {
-        Ok(agreed) => return Alignment::Equal(agreed),
+        Ok(equal_logs) => return Alignment::Equal(equal_logs),
         Err(AlignError::Records(mismatch)) => mismatch.failure(),
         Err(AlignError::Differs(failure)) => failure,
         Err(AlignError::InUse { offset, reason }) => return Alignment::InUse { offset, reason },
@@ -139,13 +139,13 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
 
     let cause = request.first_cause(failure, bounds.destination_log_start_offset);
     match cause.await {
-        Ok(failure) => Alignment::Stop(failure),
+        Ok(failure) => Alignment::Differs(failure),
         Err(error) => Alignment::Unavailable(chain(&error).to_string()),
     }
 }
 
 impl Request {
-    async fn compare(&self, bounds: Bounds) -> Result<Agreed, AlignError> {
+    async fn compare(&self, bounds: Bounds) -> Result<EqualLogs, AlignError> {
         let leader_epoch = bounds.source_leader_epoch;
         let ends = Ends {
             source_log_start_offset: bounds.source_log_start_offset,
@@ -158,12 +158,12 @@ impl Request {
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
-            let agreed = self.compare_ends(ends, leader_epoch).await?;
+            let equal_logs = self.compare_ends(ends, leader_epoch).await?;
             Box::pin(self.ensure_topic_is_unused()).await?;
-            return Ok(agreed);
+            return Ok(equal_logs);
         }
 
-        if !self.stops && !self.may_wait_behind_stop().await? {
+        if !self.is_stopping && !self.may_wait_behind_stop().await? {
             return Err(AlignError::Differs(AlignFailure::AheadByStop {
                 source_end,
             }));
@@ -182,14 +182,14 @@ impl Request {
             destination_log_end_offset: source_end,
             ..ends
         };
-        let agreed = shorter.compare_ends(ends, leader_epoch).await?;
+        let equal_logs = shorter.compare_ends(ends, leader_epoch).await?;
 
-        Ok(Agreed {
+        Ok(EqualLogs {
             destination_log_start_offset: start,
             destination_log_end_offset: end,
             source_ends_at: Some(source_end),
-            unread: false,
-            ..agreed
+            has_no_visible_record: false,
+            ..equal_logs
         })
     }
 
@@ -197,12 +197,12 @@ impl Request {
     async fn is_ahead_by_stop(&self, ends: &Ends) -> Result<bool, AlignError> {
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
-        let is_recorded = self.shared.is_of_stop(source_end)
-            && self.shared.is_of_stop(end.saturating_sub(1))
-            && !self.shared.from_destination;
+        let is_recorded = self.common.is_of_stop(source_end)
+            && self.common.is_of_stop(end.saturating_sub(1))
+            && !self.common.from_destination;
         // An earlier owner can have written the control record of this stop without recording the
         // stop.
-        if !(is_recorded || self.stops) || ends.destination_last_stable_offset < end {
+        if !(is_recorded || self.is_stopping) || ends.destination_last_stable_offset < end {
             return Ok(false);
         }
 
@@ -231,7 +231,7 @@ impl Request {
     /// partition that the source lacks. The topic is theirs, and must keep its configs.
     async fn ensure_topic_is_unused(&self) -> Result<(), AlignError> {
         let offset = self.destination_log_end_offset;
-        if self.stops || self.shared.stopped_end() != Some(offset) {
+        if self.is_stopping || self.common.stopped_end() != Some(offset) {
             return Ok(());
         }
         let Some(name) = self.written_since_stop(ClientRecords::NotAtSource).await? else {
@@ -298,17 +298,17 @@ impl Request {
         &self,
         ends: Ends,
         leader_epoch: LeaderEpoch,
-    ) -> Result<Agreed, AlignError> {
+    ) -> Result<EqualLogs, AlignError> {
         let start = ends.destination_log_start_offset;
         let end = ends.destination_log_end_offset;
-        let mut agreed = Agreed {
+        let mut equal_logs = EqualLogs {
             source_epoch: LeaderEpoch::NONE,
             source_log_start_offset: ends.source_log_start_offset,
             source_log_end_offset: ends.source_log_end_offset,
             destination_log_start_offset: start,
             destination_log_end_offset: end,
             source_ends_at: None,
-            unread: start >= end,
+            has_no_visible_record: start >= end,
             left_out: Vec::new(),
         };
 
@@ -326,16 +326,16 @@ impl Request {
                 // count the source's records as shared.
                 if ends.source_log_start_offset < end {
                     let last = self.sides.source.batch_at(end.saturating_sub(1)).await?;
-                    agreed.source_epoch = last.map_or(leader_epoch, |batch| batch.leader_epoch);
+                    equal_logs.source_epoch = last.map_or(leader_epoch, |batch| batch.leader_epoch);
                 }
-                return Ok(agreed);
+                return Ok(equal_logs);
             }
             InitialCheck::Stop(failure) => return Err(AlignError::Differs(failure)),
             InitialCheck::Below => {
-                agreed.unread = start >= end || self.is_prefix(start).await?;
+                equal_logs.has_no_visible_record = start >= end || self.is_prefix(start).await?;
                 end
             }
-            InitialCheck::Compare { from } => self.shared.compared_from(from, end),
+            InitialCheck::Compare { from } => self.common.compared_from(from, end),
         };
 
         let mut is_proved = false;
@@ -351,18 +351,18 @@ impl Request {
 
             // Behind the last batch, the epoch of removed records is unknown. The epoch of the
             // leader that was read is right, because the removed records are part of its log.
-            agreed.source_epoch = match outcome.last_source_batch {
+            equal_logs.source_epoch = match outcome.last_source_batch {
                 Some(last) if last.end_offset >= end => last.leader_epoch,
                 _ => leader_epoch,
             };
             is_proved = outcome.is_proved;
-            agreed.left_out = Box::pin(self.without_aborted(outcome.left_out.clone())).await?;
+            equal_logs.left_out = Box::pin(self.without_aborted(outcome.left_out.clone())).await?;
         }
 
         if !is_proved {
             fail_on(self.judge_uncompared(&ends).await?)?;
         }
-        Ok(agreed)
+        Ok(equal_logs)
     }
 
     /// Where the topic is or was compacted, each side may lack records that the other still has.
@@ -416,7 +416,7 @@ impl Request {
             return Ok(None);
         }
 
-        if self.shared.fact.is_none()
+        if self.common.fact.is_none()
             && self.is_ours(self.writer_at(start).await?)
             && self.is_ours(self.writer_at(end.saturating_sub(1)).await?)
         {
@@ -425,7 +425,7 @@ impl Request {
 
         // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
         // count.
-        let logs = Uncompared::read(&self.sides, self.shared).await;
+        let logs = Uncompared::read(&self.sides, self.common).await;
         let first_own_offset = logs.map_err(Unreadable)?.own_from().await?;
         Ok(first_own_offset.map(|offset| AlignFailure::NotCopied {
             offset,
@@ -441,26 +441,26 @@ impl Request {
             .min(ends.source_log_end_offset);
         let removed = ends.source_log_start_offset..end;
 
-        let shared = with_removed_stop(&self.sides, self.shared, removed.clone()).await?;
-        let judged = shared.without_removed(ends);
-        let is_replaced = judged != ends && is_replaced(&self.sides, shared, removed).await?;
+        let common = with_removed_stop(&self.sides, self.common, removed.clone()).await?;
+        let judged = common.without_removed(ends);
+        let is_replaced = judged != ends && is_replaced(&self.sides, common, removed).await?;
         Ok(if is_replaced { ends } else { judged })
     }
 
     /// True if the mirror has compared the destination's log before, in this turn.
     fn is_adopted(&self) -> bool {
-        self.mirrored_before || self.shared.adopted_below.is_some()
+        self.mirrored_before || self.common.adopted_below.is_some()
     }
 
     /// A new turn adopts every batch with the right content. Earlier versions did not always
     /// record the adopted offset.
     fn ownership(&self) -> Ownership {
         let adopted_below = if self.is_adopted() {
-            self.shared.adopted_below
+            self.common.adopted_below
         } else {
             Some(i64::MAX)
         };
-        Ownership::new(self.ours.clone()).adopted_below(adopted_below)
+        Ownership::new(self.own_producer_ids.clone()).adopted_below(adopted_below)
     }
 
     async fn compare_from(
@@ -470,7 +470,7 @@ impl Request {
     ) -> Result<Comparison, AlignError> {
         // A running turn that is not adopted has recorded a difference. The keys must show that
         // compaction explains missing records.
-        if from < compacted_below && self.shared.running().is_some() && !self.is_adopted() {
+        if from < compacted_below && self.common.running().is_some() && !self.is_adopted() {
             return self.compare_all(from, compacted_below).await;
         }
         match self.compare_tail(from, compacted_below).await? {
@@ -493,7 +493,7 @@ impl Request {
     }
 
     fn is_ours(&self, writer: Option<ProducerId>) -> bool {
-        writer.is_some_and(|writer| self.ours.contains(&writer))
+        writer.is_some_and(|writer| self.own_producer_ids.contains(&writer))
     }
 
     async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, ReadError> {
@@ -524,7 +524,11 @@ impl Request {
         let end = self.destination_log_end_offset;
         // A stop looks for the transactions that it has left out, so it reads as far back as it
         // can.
-        let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
+        let enough_bytes = if self.is_stopping {
+            usize::MAX
+        } else {
+            PROOF_BYTES
+        };
         let window = tail(&self.sides.destination, floor..end, enough_bytes, true).await?;
 
         let mut ownership = self.ownership();
@@ -534,10 +538,10 @@ impl Request {
 
         // An earlier stop can have left out a transaction below the window, which the source has
         // committed since.
-        let follows_earlier_turn = !self.is_adopted() && self.shared.fact.is_some();
+        let follows_earlier_turn = !self.is_adopted() && self.common.fact.is_some();
         let is_window_too_short =
-            follows_earlier_turn && window.from > self.shared.below.max(floor);
-        let has_unadopted_batch = ownership.met_foreign() && self.shared.adopted_below.is_none();
+            follows_earlier_turn && window.from > self.common.below.max(floor);
+        let has_unadopted_batch = ownership.met_foreign() && self.common.adopted_below.is_none();
         if is_window_too_short || has_unadopted_batch {
             return Ok(None);
         }
@@ -558,7 +562,7 @@ impl Request {
         // source then has a later record of its key. Otherwise the source's log was replaced. A
         // stop also reads aborted records, so it cannot judge by keys.
         if self.is_adopted()
-            && !self.stops
+            && !self.is_stopping
             && compared.outcome().has_filled_record
             && compared.keys.lacks(Side::Destination)
         {
@@ -575,11 +579,11 @@ impl Request {
 
         // If the destination has lost copied records, its cleaner can have removed older records of
         // their keys before. Then no offset may be skipped.
-        let has_lost_compacted_records = from < compacted_below && end < self.shared.below;
+        let has_lost_compacted_records = from < compacted_below && end < self.common.below;
         let from = if has_lost_compacted_records {
             from
         } else {
-            proof_start(self.copy_from(from), self.shared.below).await?
+            proof_start(self.copy_from(from), self.common.below).await?
         };
 
         let mut compared = self
@@ -598,7 +602,7 @@ impl Request {
         let range = from..self.destination_log_end_offset;
         // A committed read does not return the records that a stop copies behind the last stable
         // offset.
-        let source = self.sides.source.read(range, !self.stops);
+        let source = self.sides.source.read(range, !self.is_stopping);
         ZipReader::new(source.expecting(source_bytes), [self.copy_from(from)])
     }
 
@@ -610,10 +614,10 @@ impl Request {
     ) -> Result<Comparison, AlignError> {
         let mut ownership = self.ownership();
         let mut compared = Comparison::new(Rules {
-            common: self.shared,
+            common: self.common,
             compacted_below,
-            common_end: self.shared.below,
-            stops: self.stops,
+            common_end: self.common.below,
+            is_stopping: self.is_stopping,
             has_bulk_fillers: self.has_bulk_fillers,
         });
 

@@ -23,7 +23,7 @@ impl Request {
             AlignFailure::Ahead { source_end, .. } => source_end,
             _ => return Ok(failure),
         };
-        let written_from = self.shared.adopted_below.unwrap_or(i64::MAX);
+        let written_from = self.common.adopted_below.unwrap_or(i64::MAX);
 
         let mut offset = difference_offset;
         // An owner sends no further batch before it has seen the offset of the first batch in
@@ -33,7 +33,7 @@ impl Request {
                 break;
             }
             match self.sides.destination_batch(offset).await? {
-                Some(batch) if self.ours.contains(&batch.producer_id) => {
+                Some(batch) if self.own_producer_ids.contains(&batch.producer_id) => {
                     offset = batch.base_offset.saturating_sub(1);
                 }
                 Some(batch) if offset < difference_offset => {

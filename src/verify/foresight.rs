@@ -16,14 +16,14 @@ use super::bounds::read_bounds;
 use super::{BothTopics, VerifyOptions};
 
 impl BothTopics<'_> {
-    /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the
+    /// Compares a partition as its owner will. `state` is its recorded state, and `common` has the
     /// history of all partitions of the topic.
     #[doc(hidden)]
     pub async fn foresee(
         self,
         key: &MirrorPartition,
         state: &PartitionValue,
-        shared: &[CommonRecords],
+        common: &[CommonRecords],
         compaction: &CompactionNotes,
         policy: OnDivergence,
         timeout: Duration,
@@ -39,7 +39,7 @@ impl BothTopics<'_> {
         };
 
         let index = usize::try_from(partition.partition).ok();
-        let of_partition = index.and_then(|index| shared.get(index).copied());
+        let of_partition = index.and_then(|index| common.get(index).copied());
         let of_partition = of_partition.unwrap_or_default();
         let compacted_below = compaction.compacted_below(partition.partition, of_partition);
 
@@ -47,14 +47,14 @@ impl BothTopics<'_> {
             sides: self
                 .to_align(partition, timeout)
                 .once_compacted_below(compacted_below),
-            ours: (0..=state.producer_generation)
+            own_producer_ids: (0..=state.producer_generation)
                 .map(|generation| producer_id(&key.mirror, partition, generation))
                 .collect(),
             destination_log_end_offset: end,
             mirrored_before: of_partition.adopted_below.is_some(),
-            shared: of_partition,
-            stopped_ends: stopped_ends(shared, policy),
-            stops: false,
+            common: of_partition,
+            stopped_ends: stopped_ends(common, policy),
+            is_stopping: false,
             has_bulk_fillers: state.fill_stage.needs_cleaner(),
         };
 

@@ -158,7 +158,7 @@ pub async fn verify(
 /// The facts about a partition that only the state topics have.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionHistory {
-    pub shared: CommonRecords,
+    pub common: CommonRecords,
     /// The topic was compacted below this offset, whatever its `cleanup.policy` is now.
     pub compacted_below: i64,
 }
@@ -239,7 +239,7 @@ pub async fn verify_with_history(
         let job = PartitionCheck {
             progress: Arc::clone(progress),
             sample: None,
-            shared: history.shared,
+            common: history.common,
             compacted_below: sides.compacted_below(guarantees.is_some()),
             sides,
             guarantees: guarantees.unwrap_or_default(),

@@ -27,7 +27,7 @@ pub(super) struct PartitionCheck {
     pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
-    pub(super) shared: CommonRecords,
+    pub(super) common: CommonRecords,
     /// The topic is or was compacted below this offset.
     pub(super) compacted_below: i64,
     pub(super) guarantees: Guarantees,
@@ -200,7 +200,7 @@ impl PartitionCheck {
 
         // Aborted records of the destination's own clients are no difference. A committed read ends
         // at an open transaction.
-        let committed = plan.range.start < self.shared.written_by_clients_below()
+        let committed = plan.range.start < self.common.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
 
         let mut pass = Pass::new(sides, plan.range, committed);
@@ -226,7 +226,7 @@ impl PartitionCheck {
         let lacking = self.first_lacking_record(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
 
-        let is_own_retention = |log_start: &i64| *log_start <= self.shared.removable_below();
+        let is_own_retention = |log_start: &i64| *log_start <= self.common.removable_below();
         if let Some(log_start) = plan.late_start.filter(is_own_retention) {
             report.notes.push(format!(
                 "the destination's log starts at {log_start}: its own retention removed the \

@@ -59,7 +59,7 @@ impl Sample {
         let job = PartitionCheck {
             progress: Arc::default(),
             sample: Some(self.offsets),
-            shared: history.shared,
+            common: history.common,
             compacted_below: 0,
             guarantees: Guarantees::default(),
             source_ends: ends.source,

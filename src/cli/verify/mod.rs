@@ -173,7 +173,7 @@ async fn verify_mirror(
         there: there.as_ref().zip(cluster_id.as_ref()),
     };
     let history = |partition: &TopicPartition, ids| {
-        let shared = earlier.renewed(partition, ids, Shared::default());
+        let common = earlier.renewed(partition, ids, Shared::default());
         let (source, destination) = ids;
         let notes = earlier.compaction_notes(
             &partition.topic,
@@ -183,8 +183,8 @@ async fn verify_mirror(
             },
         );
         PartitionHistory {
-            shared,
-            compacted_below: notes.compacted_below(partition.partition, shared),
+            common,
+            compacted_below: notes.compacted_below(partition.partition, common),
         }
     };
 

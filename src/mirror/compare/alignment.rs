@@ -109,7 +109,7 @@ impl Aligner {
 
                 let request = request(partition, end, cx);
                 if let Some(cause) = cause_to_wait(partition, cx)
-                    && !request.stops
+                    && !request.is_stopping
                 {
                     let alignment = Alignment::Unavailable(cause);
                     effects.send(ready(Response::Aligned {
@@ -155,10 +155,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         return Some(NOT_LISTED.to_owned());
     }
 
-    let ids = [
-        partition.source_topic_id(),
-        partition.destination_topic_id(),
-    ];
+    let ids = partition.topic_ids();
     let model = cx.parts.states.model();
     if cx.parts.config.topics.start != Start::Earliest
         && !model.has_late_start(&cx.name, &partition.name().topic, ids)
@@ -232,7 +229,7 @@ fn send_together(
 
 fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
     let PartitionHistory {
-        shared,
+        common,
         compacted_below,
     } = partition.history(cx);
     let generations = 0..=partition.recorded().value().producer_generation;
@@ -246,14 +243,14 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
 
     Request {
         sides: sides.once_compacted_below(compacted_below),
-        ours: generations
+        own_producer_ids: generations
             .map(|generation| producer_id(&cx.name, partition.name(), generation))
             .collect(),
         destination_log_end_offset: end,
         mirrored_before: !partition.recorded().is_new(),
-        shared,
-        stopped_ends: partition.stopped_ends(shared.stopped_end() == Some(end), cx),
-        stops: partition.state().stop().is_some(),
+        common,
+        stopped_ends: partition.stopped_ends(common.stopped_end() == Some(end), cx),
+        is_stopping: partition.state().stop().is_some(),
         has_bulk_fillers: partition.fill_stage().needs_cleaner(),
     }
 }
@@ -270,12 +267,12 @@ fn evaluate(
         .and_then(|incomparable| incomparable.differs_since);
     let cause = match alignment {
         Alignment::Equal(aligned) => {
-            let unread = aligned.unread;
+            let unread = aligned.has_no_visible_record;
             partition.on(Event::Compared { unread }, cx, effects);
             partition.take_alignment(aligned, cx);
             return Comparison::Equal;
         }
-        Alignment::Stop(failure) => {
+        Alignment::Differs(failure) => {
             let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
             // A difference that may pass by itself does not count yet: both logs are compared again
             // later.

@@ -52,7 +52,7 @@ impl Coordinators {
 /// True if the copy is about to continue a log that clients have used since an earlier turn. A
 /// stop never waits for their transactions.
 pub(super) fn follows_clients(request: &Request) -> bool {
-    request.shared.fact.is_some() && request.shared.adopted_below.is_none() && !request.stops
+    request.common.fact.is_some() && request.common.adopted_below.is_none() && !request.is_stopping
 }
 
 /// Why the copy may not begin although both logs are equal. `bounds` must have been read after

@@ -11,7 +11,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
-use truemirror_verify::alignment::Agreed;
+use truemirror_verify::alignment::EqualLogs;
 
 use super::Partition;
 use crate::context::Context;
@@ -25,7 +25,7 @@ fn earlier_turns(cx: &Context) -> Earlier<'_> {
 }
 
 impl Partition {
-    fn topic_ids(&self) -> BySide<TopicId> {
+    pub(crate) fn topic_ids(&self) -> BySide<TopicId> {
         BySide {
             source: self.source_topic_id,
             destination: self.destination_topic_id,
@@ -52,10 +52,10 @@ impl Partition {
         let there = cx.upstream.model();
         let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.topic_ids());
 
-        let shared = self.newest_turn(cx);
+        let common = self.newest_turn(cx);
         PartitionHistory {
-            shared,
-            compacted_below: notes.compacted_below(self.name.partition, shared),
+            common,
+            compacted_below: notes.compacted_below(self.name.partition, common),
         }
     }
 
@@ -87,7 +87,7 @@ impl Partition {
     }
 
     /// Takes the result of a comparison that found no difference.
-    pub(crate) fn take_alignment(&mut self, aligned: Agreed, cx: &Context) {
+    pub(crate) fn take_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
         let log_end = aligned.destination_log_end_offset;
         self.read_late_start(log_end, cx);
         let start = self.start_for(aligned.source_log_start_offset);

@@ -36,7 +36,7 @@ use truemirror_kafka::membership::{GroupHandle, Membership};
 use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
 use truemirror_metrics::Metrics;
-use truemirror_verify::alignment::{Agreed, Alignment};
+use truemirror_verify::alignment::{Alignment, EqualLogs};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::empties::Empties;
 use truemirror_wire::error_code::ErrorCode;
@@ -268,20 +268,20 @@ impl Harness {
             PartitionResponse::Producer(Some(None)),
         )]));
         self.end_read(key, end);
-        let agreed = Agreed {
+        let equal_logs = EqualLogs {
             destination_log_end_offset: end,
             source_ends_at: None,
             source_epoch: LeaderEpoch(1),
             source_log_start_offset: 0,
             source_log_end_offset: end,
             destination_log_start_offset: 0,
-            unread: false,
+            has_no_visible_record: false,
             left_out: Vec::new(),
         };
         self.handle(Response::Aligned {
             pair,
             tag,
-            alignment: Alignment::Equal(agreed),
+            alignment: Alignment::Equal(equal_logs),
         });
         assert_eq!(self.partition(key).machine().cursor(), Some(end));
     }

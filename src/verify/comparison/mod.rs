@@ -27,7 +27,7 @@ pub(super) struct Rules {
     pub(super) common_end: i64,
     /// True during a stop, which reads uncommitted records at the source, and may have left
     /// transactions out.
-    pub(super) stops: bool,
+    pub(super) is_stopping: bool,
     /// The destination may have the fillers of a bulk fill, which count as no records.
     pub(super) has_bulk_fillers: bool,
 }
@@ -326,7 +326,7 @@ impl Comparison {
     /// transaction.
     fn note_left_out(&mut self, pair: Pair<'_>) -> bool {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
-        let is_left_out = self.rules.stops
+        let is_left_out = self.rules.is_stopping
             && pair.destination.record.is_none()
             && (!self.rules.is_compacted_at(pair.offset)
                 || pair.destination.batch.is_some_and(is_hidden));

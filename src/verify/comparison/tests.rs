@@ -150,7 +150,7 @@ fn the_fillers_of_a_bulk_fill_are_no_records() {
 fn a_stop_takes_only_a_transaction_in_a_hole_for_left_out() {
     for (transactional, expected) in [(true, None), (false, Some(0))] {
         let rules = Rules {
-            stops: true,
+            is_stopping: true,
             ..Rules::default()
         };
         let missing = VisibleBatch {
