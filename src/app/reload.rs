@@ -12,9 +12,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use truemirror_config::{Config, ConfigErrors};
+use truemirror_host::wall_clock_ms;
 use truemirror_metrics::Metrics;
-
-use super::wall_clock_ms;
 
 /// Interval of checks for a changed file. Polling, because mounted files send no notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,14 +59,15 @@ impl Reload {
                 _ = polls.tick() => {
                     let now = self.stamp().await;
                     // Wait until the file stays unchanged: a program may still write it.
-                    let settled = now == last;
+                    let is_settled = now == last;
                     last = now;
-                    if now == known || !settled {
+                    if now == known || !is_settled {
                         continue;
                     }
                     known = now;
                 }
             }
+
             match self.load().await {
                 Ok(config) => {
                     self.succeeded();
@@ -78,7 +78,10 @@ impl Reload {
                 Err(faults) => {
                     self.metrics.config_last_reload_successful.set(0);
                     for fault in faults.faults {
-                        error!(%fault, "configuration not reloaded, the previous configuration stays active");
+                        error!(
+                            %fault,
+                            "configuration not reloaded, the previous configuration stays active"
+                        );
                     }
                 }
             }
@@ -100,14 +103,14 @@ impl Reload {
     /// `None` if the file does not exist.
     async fn stamp(&self) -> Option<Stamp> {
         let path = self.path.clone();
-        let found = spawn_blocking(move || fs::metadata(path))
+        let metadata = spawn_blocking(move || fs::metadata(path))
             .await
             .ok()?
             .ok()?;
         Some(Stamp {
-            inode: found.ino(),
-            length: found.len(),
-            modified: found.modified().ok(),
+            inode: metadata.ino(),
+            length: metadata.len(),
+            modified: metadata.modified().ok(),
         })
     }
 
@@ -116,10 +119,10 @@ impl Reload {
         let site = self.site.clone();
         spawn_blocking(move || Config::load(&path, site.as_deref()))
             .await
-            .unwrap_or_else(|broken| {
+            .unwrap_or_else(|error| {
                 Err(ConfigErrors::whole_file(
                     &self.path.display().to_string(),
-                    format!("cannot be read: {broken}"),
+                    format!("cannot be read: {error}"),
                 ))
             })
     }

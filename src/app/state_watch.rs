@@ -40,16 +40,18 @@ impl StateWatch {
             sleep(CHECK_PAUSE).await;
             if self.states.is_ready() {
                 ready_at = Instant::now();
-                if !had_cause && self.shown.borrow().is_none() && checked_at.elapsed() < IDLE_PAUSE
-                {
+                let is_fault_in_sight = had_cause || self.shown.borrow().is_some();
+                if !is_fault_in_sight && checked_at.elapsed() < IDLE_PAUSE {
                     continue;
                 }
             }
-            let found = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
+
+            let checked = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
             checked_at = Instant::now();
+
             // An election is over before the second check.
-            let is_repeated = std::mem::replace(&mut had_cause, matches!(found, Ok(Some(_))));
-            match found {
+            let is_repeated = std::mem::replace(&mut had_cause, matches!(checked, Ok(Some(_))));
+            match checked {
                 // A silent destination has its own alert.
                 Err(error) => {
                     ready_at = checked_at;

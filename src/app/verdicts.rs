@@ -12,6 +12,7 @@ use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::membership::Identity;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_metrics::Metrics;
@@ -23,14 +24,14 @@ use crate::view::{MirrorView, View};
 
 /// With a session of 10 s, a dead partner is named within a minute.
 const INTERVAL: Duration = Duration::from_secs(30);
-const LONGEST_PATIENCE: Duration = Duration::from_secs(10);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A failover gives so much time to a source that has not answered for as long.
-const SHORT_PATIENCE: Duration = Duration::from_millis(700);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 fn silent_clusters(verdicts: &[Verdict]) -> usize {
     verdicts
         .iter()
-        .flat_map(|one| [&one.source, &one.destination])
+        .flat_map(|verdict| [&verdict.source, &verdict.destination])
         .filter(|cluster| cluster.answers == Some(false))
         .count()
 }
@@ -46,16 +47,13 @@ impl View {
             is_forwarded: true,
             ..request.clone()
         };
-        let limit = patience(&request) + SHORT_PATIENCE;
+        let limit = timeout_of(&request) + SHORT_TIMEOUT;
+
         // A missed deadline of the call would close the connection for other requests.
-        let response = tokio::time::timeout(
-            limit,
-            self.inspections
-                .call(address, &request, 3 * LONGEST_PATIENCE),
-        )
-        .await
-        .ok()?
-        .ok()?;
+        let call = self
+            .inspections
+            .call(address, &request, 3 * LONGEST_TIMEOUT);
+        let response = tokio::time::timeout(limit, call).await.ok()?.ok()?;
         serde_json::from_slice(&response.report).ok()
     }
 
@@ -65,19 +63,14 @@ impl View {
         let mirrors = self.mirrors();
         let mut inspections = Vec::new();
         for mirror in mirrors.iter() {
-            let name = &mirror.configured.name;
-            let wanted = &request.mirror_names;
-            if wanted.is_empty()
-                || wanted.contains(name)
-                || self
-                    .states
-                    .pairing(name)
-                    .is_some_and(|one| wanted.contains(&one.names.pair))
-            {
+            if self.is_requested(&mirror.configured.name, &request.mirror_names) {
                 inspections.push(self.inspect(mirror, &request));
             }
         }
-        let names = mirrors.iter().map(|one| one.configured.name.to_string());
+
+        let names = mirrors
+            .iter()
+            .map(|mirror| mirror.configured.name.to_string());
         Report {
             mirrors: join_all(inspections).await.concat(),
             coordinates: names.filter(|name| self.states.coordinates(name)).collect(),
@@ -88,80 +81,96 @@ impl View {
             peers: self
                 .others()
                 .iter()
-                .map(|one| one.advertised.to_string())
+                .map(|member| member.advertised.to_string())
                 .collect(),
         }
     }
 
+    /// A request can name a mirror also by the name of its pair. No name means all mirrors.
+    fn is_requested(&self, mirror: &Arc<str>, requested: &[Arc<str>]) -> bool {
+        let has_pair = || {
+            let pairing = self.states.pairing(mirror);
+            pairing.is_some_and(|pairing| requested.contains(&pairing.names.pair))
+        };
+        requested.is_empty() || requested.contains(mirror) || has_pair()
+    }
+
+    /// The verdicts of this process. If a cluster is silent here, those of a process that reaches
+    /// both clusters.
     async fn inspect(
         &self,
         mirror: &MirrorView,
         request: &DescribeReadinessRequest,
     ) -> Vec<Verdict> {
-        let is_silent = mirror
-            .source_contact
-            .view()
-            .since_last_answer
-            .is_none_or(|since| since > SHORT_PATIENCE);
+        let depth = Depth::of(request);
+        let since_last_answer = mirror.source_contact.view().since_last_answer;
+        let is_silent = since_last_answer.is_none_or(|since| since > SHORT_TIMEOUT);
         let limit = if request.is_urgent && is_silent {
-            SHORT_PATIENCE
+            SHORT_TIMEOUT
         } else {
-            patience(request)
+            timeout_of(request)
         };
-        let name = &*mirror.configured.name;
-        let mut others = self.others();
-        others.retain(|_| !request.is_forwarded && !request.is_urgent);
-        let contact = Depth::Contact.request(Some(name), limit / 2);
-        let whole = Depth::of(request).request(Some(name), limit);
-        let elsewhere = async {
-            // A healthy process is done by then, and asks nobody.
-            tokio::time::sleep(SHORT_PATIENCE).await;
-            let mut asked = Vec::new();
-            for other in &others {
-                asked.push(self.ask(&other.advertised, &contact));
-            }
-            let reports = join_all(asked).await;
-            let is_well = |report: &Report| {
-                !report.mirrors.is_empty() && silent_clusters(&report.mirrors) == 0
-            };
-            let (other, _) = others
-                .iter()
-                .zip(reports)
-                .find(|(_, report)| report.as_ref().is_some_and(is_well))?;
-            self.ask(&other.advertised, &whole).await.filter(is_well)
+        let others = if request.is_forwarded || request.is_urgent {
+            Vec::new()
+        } else {
+            self.others()
         };
+
+        // `Err` is no failure: it ends the join without waiting for the other processes.
         let here = async {
-            let verdicts = mirror.inspector.inspect(Depth::of(request), limit).await;
+            let verdicts = mirror.inspector.inspect(depth, limit).await;
             if others.is_empty() || silent_clusters(&verdicts) == 0 {
                 Err(verdicts)
             } else {
                 Ok(verdicts)
             }
         };
-        let mut verdicts = match tokio::try_join!(here, async { Ok(elsewhere.await) }) {
+        let elsewhere = async {
+            let name = &mirror.configured.name;
+            Ok(self.inspect_elsewhere(&others, name, depth, limit).await)
+        };
+        let mut verdicts = match tokio::try_join!(here, elsewhere) {
             Ok((_, Some(report))) => report.mirrors,
             Ok((verdicts, None)) | Err(verdicts) => verdicts,
         };
-        if let Some(own) = verdicts
-            .first_mut()
-            .filter(|_| Depth::of(request) >= Depth::Findings)
+
+        if depth >= Depth::Findings
+            && let Some(own) = verdicts.first_mut()
         {
-            for job in mirror.jobs.view() {
-                let (subject, done) = job.job.words();
-                let text = job
-                    .last_error
-                    .map(|error| format!("{subject} are not {done}: {error}"));
-                own.findings.extend(text.map(|text| {
-                    Finding::new(
-                        Severity::Task,
-                        Code::SyncFailed,
-                        text,
-                        "follow the reason; truemirror retries",
-                    )
-                }));
-            }
+            own.findings.extend(failed_jobs(mirror));
         }
         verdicts
+    }
+
+    /// The report of the first of `others` that reaches both clusters of the mirror.
+    async fn inspect_elsewhere(
+        &self,
+        others: &[Identity],
+        mirror: &str,
+        depth: Depth,
+        limit: Duration,
+    ) -> Option<Report> {
+        let reaches_clusters =
+            |report: &Report| !report.mirrors.is_empty() && silent_clusters(&report.mirrors) == 0;
+
+        // A healthy process is done by then, and asks nobody.
+        tokio::time::sleep(SHORT_TIMEOUT).await;
+
+        let request = Depth::Contact.request(Some(mirror), limit / 2);
+        let mut calls = Vec::new();
+        for other in others {
+            calls.push(self.ask(&other.advertised, &request));
+        }
+        let reports = join_all(calls).await;
+        let (healthy, _) = others
+            .iter()
+            .zip(reports)
+            .find(|(_, report)| report.as_ref().is_some_and(reaches_clusters))?;
+
+        let request = depth.request(Some(mirror), limit);
+        self.ask(&healthy.advertised, &request)
+            .await
+            .filter(reaches_clusters)
     }
 
     /// Logs new findings of the mirrors that this process coordinates, and counts them in the
@@ -170,74 +179,86 @@ impl View {
         let mut logged = BTreeSet::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
+
             let mirrors = self.mirrors();
             let mut verdicts = Vec::new();
             for mirror in mirrors.iter() {
-                if self.states.coordinates(&mirror.configured.name)
-                    && self.states.model().is_loaded()
-                {
-                    tokio::time::timeout(
-                        LONGEST_PATIENCE,
-                        remove_old_notes(&mirror.lister.context),
-                    )
-                    .await
-                    .ok();
-                    verdicts.extend(
-                        self.report(
-                            Depth::Findings
-                                .request(Some(&mirror.configured.name), LONGEST_PATIENCE),
-                        )
-                        .await
-                        .mirrors,
-                    );
+                let name = &mirror.configured.name;
+                if self.states.coordinates(name) && self.states.model().is_loaded() {
+                    let removal = remove_old_notes(&mirror.lister.context);
+                    tokio::time::timeout(LONGEST_TIMEOUT, removal).await.ok();
+
+                    let request = Depth::Findings.request(Some(name), LONGEST_TIMEOUT);
+                    verdicts.extend(self.report(request).await.mirrors);
                 }
             }
-            metrics.findings.reset();
-            let mut now = BTreeSet::new();
-            for Verdict {
-                mirror,
-                source,
-                destination,
-                findings,
-                ..
-            } in verdicts
-            {
-                for finding in findings {
-                    metrics
-                        .findings
-                        .with_label_values(&[
-                            &mirror,
-                            &source.name,
-                            &destination.name,
-                            finding.severity.name(),
-                            &finding.code,
-                        ])
-                        .inc();
-                    // The other findings have their own lines in the log.
-                    let is_only_here = [Code::NoProcess, Code::RightsMissing, Code::IncompleteCopy]
-                        .into_iter()
-                        .any(|code| finding.is(code));
-                    if is_only_here
-                        && now.insert(finding.text.clone())
-                        && !logged.contains(&finding.text)
-                    {
-                        warn!(
-                            mirror,
-                            code = finding.code,
-                            "{}; {}",
-                            finding.text,
-                            finding.remedy
-                        );
-                    }
-                }
-            }
-            logged = now;
+
+            count_findings(&verdicts, &metrics);
+            logged = log_new_findings(&verdicts, &logged);
         }
     }
 }
 
-fn patience(request: &DescribeReadinessRequest) -> Duration {
-    Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_PATIENCE)
+fn failed_jobs(mirror: &MirrorView) -> Vec<Finding> {
+    const REMEDY: &str = "follow the reason; truemirror retries";
+
+    let mut findings = Vec::new();
+    for job in mirror.jobs.view() {
+        if let Some(error) = job.last_error {
+            let (subject, done) = job.job.words();
+            let text = format!("{subject} are not {done}: {error}");
+            findings.push(Finding::new(Severity::Task, Code::SyncFailed, text, REMEDY));
+        }
+    }
+    findings
+}
+
+fn count_findings(verdicts: &[Verdict], metrics: &Metrics) {
+    metrics.findings.reset();
+    for verdict in verdicts {
+        for finding in &verdict.findings {
+            let labels: [&str; 5] = [
+                &verdict.mirror,
+                &verdict.source.name,
+                &verdict.destination.name,
+                finding.severity.name(),
+                &finding.code,
+            ];
+            metrics.findings.with_label_values(&labels).inc();
+        }
+    }
+}
+
+/// Logs the findings whose texts are not in `logged`. Returns the texts of all that are in the log
+/// and still hold.
+fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
+    // The other findings have their own lines in the log.
+    const CODES: [Code; 3] = [Code::NoProcess, Code::RightsMissing, Code::IncompleteCopy];
+
+    let mut current = BTreeSet::new();
+    for Verdict {
+        mirror, findings, ..
+    } in verdicts
+    {
+        for finding in findings {
+            let is_for_log = CODES.into_iter().any(|code| finding.is(code));
+            if is_for_log && current.insert(finding.text.clone()) && !logged.contains(&finding.text)
+            {
+                warn!(
+                    mirror,
+                    code = finding.code,
+                    "{}; {}",
+                    finding.text,
+                    finding.remedy
+                );
+            }
+        }
+    }
+    current
+}
+
+fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
+    Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
 }
 
 /// Removes the first ends that a copy has reached, and the acknowledgements of deleted rescue
@@ -249,6 +270,7 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         destination,
         ..
     } = context;
+
     let mut first_ends = states.model().first_ends(mirror);
     let mut acknowledged = states.model().noted_topics(NoteKind::Acknowledged, mirror);
     let is_held = |name: &Arc<str>| {
@@ -258,13 +280,17 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
             .is_some_and(|record| record.is_held())
     };
     first_ends.retain(|name, _| is_held(name));
+
     let names: Vec<_> = first_ends.keys().chain(&acknowledged).cloned().collect();
-    names.first()?;
+    if names.is_empty() {
+        return None;
+    }
     let metadata = destination
         .refresh(Topics::Named(names.clone()))
         .await
         .ok()?;
     let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
+
     // After a stop, the records of clients would count as copies.
     first_ends.retain(|name, first| {
         is_held(name)
@@ -273,6 +299,7 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
                 .is_some_and(|now| first.iter().all(|(index, end)| now.get(index) >= Some(end)))
     });
     acknowledged.retain(|name| metadata.id_of(name).is_none());
+
     for (kind, topics) in [
         (NoteKind::FirstEnds, first_ends.into_keys().collect()),
         (NoteKind::Acknowledged, Vec::from_iter(acknowledged)),

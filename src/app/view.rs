@@ -1,21 +1,18 @@
-//! The data of the HTTP endpoint: readiness, status, and gauges that are computed at each request.
-//! Must not change anything but gauges.
+//! What the parts of the process show of themselves: readiness, status, and gauges that are computed
+//! at each request. Must not change anything but gauges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};
-use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel, TopicSelector};
+use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
@@ -23,7 +20,6 @@ use truemirror_domain::status::{
 };
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_domain::types::BrokerId;
-use truemirror_failover::epochs;
 use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
 use truemirror_failover::removals::Previews;
@@ -38,22 +34,14 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
-use truemirror_server::{ConfiguredMirror, Sources};
-use truemirror_sync::access::left_fences;
+use truemirror_server::ConfiguredMirror;
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
-use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribeReadinessRequest, EpochForecast, MirrorRemovals,
-    RemovalQuery,
-};
-use truemirror_wire::switch_record::SwitchResult;
+use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 /// Time limit for the connection to another process, and for its response. The status page waits
 /// meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A stop waits this long for the last ACLs, quotas and configs of groups.
-const LAST_ROUNDS: Duration = Duration::from_secs(2);
 
 /// The data of one mirror.
 #[derive(Clone)]
@@ -84,97 +72,6 @@ impl MirrorView {
     }
 }
 
-impl View {
-    pub(super) fn of(&self, mirror: &str) -> Option<MirrorView> {
-        let views = self.mirrors.borrow();
-        let view = views.iter().find(|view| *view.configured.name == *mirror);
-        view.cloned()
-    }
-}
-
-impl Sources for View {
-    fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>> {
-        let view = self.clone();
-        async move { serde_json::to_vec(&view.report(request).await).unwrap_or_default() }.boxed()
-    }
-
-    fn blocked_stop(&self, mirror: &str) -> Option<String> {
-        truemirror_readiness::blocked_stop(
-            &self.group.membership().borrow().members,
-            &self.group.offers(),
-            mirror,
-        )
-    }
-
-    fn blocked_command(&self, mirror: &str) -> Option<String> {
-        truemirror_readiness::blocked_command(
-            &self.group.membership().borrow().members,
-            &self.group.offers(),
-            &self.this.sidecar_id,
-            mirror,
-        )
-    }
-
-    fn selector(&self, mirror: &str) -> Option<TopicSelector> {
-        Some(self.of(mirror)?.lister.selector)
-    }
-
-    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
-        let lister = self.of(mirror)?.lister;
-        Some(async move { lister.list().await }.boxed())
-    }
-
-    fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>> {
-        let context = self.of(mirror)?.lister.context;
-        Some(async move { epochs::forecast(&context).await }.boxed())
-    }
-
-    fn check_switch(
-        &self,
-        mirror: &str,
-        options: SwitchOptions,
-        result: SwitchResult,
-    ) -> Option<BoxFuture<'static, SwitchResult>> {
-        let switcher = self.of(mirror)?.switcher;
-        Some(async move { Box::pin(switcher.dry_run(options, result)).await }.boxed())
-    }
-
-    fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
-        let previews = self.of(&query.mirror_name)?.previews;
-        Some(async move { previews.answer(&query).await }.boxed())
-    }
-
-    fn lift_left_fences(
-        &self,
-        mirror: &str,
-        topics: Vec<Arc<str>>,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        let context = self.of(mirror).map(|view| view.lister.context);
-        Box::pin(async move {
-            match context {
-                Some(context) => left_fences::lift(&context, topics)
-                    .await
-                    .map_err(|error| error.to_string()),
-                None => Ok(()),
-            }
-        })
-    }
-
-    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {
-        let configs = self.of(mirror).map(|view| view.configs);
-        Box::pin(async move {
-            if let Some(configs) = configs {
-                let jobs = Arc::clone(&configs.context.jobs);
-                // Each job logs its own failure, and a stop goes on.
-                let _outcomes = tokio::join!(
-                    configs.last_round(&topics),
-                    tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())
-                );
-            }
-        })
-    }
-}
-
 /// The data of the process. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct View {
@@ -193,12 +90,22 @@ impl View {
     /// The other members of the group.
     pub(super) fn others(&self) -> Vec<Identity> {
         let mut members = self.group.membership().borrow().members.clone();
-        members.retain(|one| one.sidecar_id != self.this.sidecar_id);
+        members.retain(|member| member.sidecar_id != self.this.sidecar_id);
         members
     }
 
     pub(super) fn mirrors(&self) -> Arc<[MirrorView]> {
         Arc::clone(&self.mirrors.borrow())
+    }
+
+    pub(super) fn mirror(&self, name: &str) -> Option<MirrorView> {
+        let views = self.mirrors.borrow();
+        let view = views.iter().find(|view| *view.configured.name == *name);
+        view.cloned()
+    }
+
+    fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.group.membership().borrow())
     }
 
     /// This process, as the other processes know it.
@@ -210,65 +117,89 @@ impl View {
     }
 
     /// The conditions for `/readyz`.
-    pub(super) fn readiness(&self) -> http::ReadinessSource {
+    pub(super) fn readiness_source(&self) -> http::ReadinessSource {
         let view = self.clone();
-        Arc::new(move || {
-            let mirrors = view.mirrors();
-            let destination = destination_view(&mirrors);
-            let missing = (!destination.reachable).then(|| match destination.error {
-                Some(error) => format!("the destination cluster cannot be reached: {error}"),
-                None => "the destination cluster has not answered yet".to_owned(),
-            });
-            let mut missing: Vec<String> = missing.into_iter().collect();
-            if !view.states.is_ready() {
-                missing.push("the state topic is not loaded yet".to_owned());
-            }
-            let known = |mirror: &MirrorView| mirror.topics.borrow().known;
-            let mirrors = mirrors.iter();
-            let mirrors = mirrors.map(|one| (&*one.configured.name, known(one)));
-            let now = Arc::clone(&view.group.membership().borrow());
-            // Before it has joined the group, this process may still become its leader.
-            missing.extend(unknown_work(now.leads || now.members.is_empty(), mirrors));
-            http::Readiness { missing }
+        Arc::new(move || http::Readiness {
+            missing: view.unmet_conditions(),
         })
     }
 
+    fn unmet_conditions(&self) -> Vec<String> {
+        let mirrors = self.mirrors();
+        let mut missing = Vec::new();
+
+        let destination = destination_view(&mirrors);
+        if !destination.reachable {
+            missing.push(match destination.error {
+                Some(error) => format!("the destination cluster cannot be reached: {error}"),
+                None => "the destination cluster has not answered yet".to_owned(),
+            });
+        }
+        if !self.states.is_ready() {
+            missing.push("the state topic is not loaded yet".to_owned());
+        }
+
+        // Before it has joined the group, this process may still become its leader.
+        let membership = self.membership();
+        let may_lead = membership.leads || membership.members.is_empty();
+        let knows_topics = mirrors
+            .iter()
+            .map(|mirror| (&*mirror.configured.name, mirror.topics.borrow().known));
+        missing.extend(unknown_work(may_lead, knows_topics));
+        missing
+    }
+
     /// Sets the gauges that change with time.
-    pub(super) fn refresh(&self, metrics: &Metrics) -> http::MetricsRefresh {
+    pub(super) fn metrics_refresh(&self, metrics: &Metrics) -> http::MetricsRefresh {
         let metrics = metrics.clone();
         let view = self.clone();
         let started = Instant::now();
         Arc::new(move || {
-            let age = started.elapsed();
-            let seconds = |view: ContactView| view.since_last_answer.unwrap_or(age).as_secs_f64();
-            metrics
-                .destination_last_contact_seconds
-                .set(seconds(destination_view(&view.mirrors())));
-            for mirror in view.mirrors().iter() {
-                let labels = [&*mirror.configured.name];
-                metrics
-                    .source_last_contact_seconds
-                    .with_label_values(&labels)
-                    .set(seconds(mirror.source_contact.view()));
-                metrics
-                    .stop_estimate_seconds
-                    .with_label_values(&labels)
-                    .set(mirror.forecaster.stop_time().silent.as_secs_f64());
-            }
-            let now = Arc::clone(&view.group.membership().borrow());
-            let contact = view.group.lease().last_contact();
-            let contact = contact.map_or(age, |at| boot_time().saturating_sub(at));
-            show_group(&metrics, &now, &view.this(), &view.brokers(), contact);
-            metrics
-                .unowned_partitions
-                .set(whole(view.group.unowned_partitions()));
-            metrics.show_state_partitions(
-                usize::try_from(view.state_partitions).unwrap_or(0),
-                view.states.ready_partitions(),
-            );
-            metrics.state_keys.set(whole(view.states.model().keys()));
-            show_late_writes(&metrics, view.states.model());
+            let uptime = started.elapsed();
+            view.set_cluster_gauges(&metrics, uptime);
+            view.set_group_gauges(&metrics, uptime);
+            view.set_state_gauges(&metrics);
         })
+    }
+
+    /// A cluster that has never answered is silent for the `uptime` of the process.
+    fn set_cluster_gauges(&self, metrics: &Metrics, uptime: Duration) {
+        let silent_seconds =
+            |contact: ContactView| contact.since_last_answer.unwrap_or(uptime).as_secs_f64();
+        let mirrors = self.mirrors();
+        let destination = destination_view(&mirrors);
+        metrics
+            .destination_last_contact_seconds
+            .set(silent_seconds(destination));
+
+        for mirror in mirrors.iter() {
+            let labels = [&*mirror.configured.name];
+            let last_contact = metrics
+                .source_last_contact_seconds
+                .with_label_values(&labels);
+            last_contact.set(silent_seconds(mirror.source_contact.view()));
+            let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
+            stop_estimate.set(mirror.forecaster.stop_time().silent.as_secs_f64());
+        }
+    }
+
+    fn set_group_gauges(&self, metrics: &Metrics, uptime: Duration) {
+        let membership = self.membership();
+        let last_contact = self.group.lease().last_contact();
+        let silence = last_contact.map_or(uptime, |at| boot_time().saturating_sub(at));
+        show_group(metrics, &membership, &self.this(), &self.brokers(), silence);
+
+        let unowned = self.group.unowned_partitions();
+        metrics.unowned_partitions.set(gauge_value(unowned));
+    }
+
+    fn set_state_gauges(&self, metrics: &Metrics) {
+        let partitions = usize::try_from(self.state_partitions).unwrap_or(0);
+        metrics.show_state_partitions(partitions, self.states.ready_partitions());
+        metrics
+            .state_keys
+            .set(gauge_value(self.states.model().keys()));
+        show_late_writes(metrics, self.states.model());
     }
 
     /// The destination's brokers, from the first mirror that knows them.
@@ -284,72 +215,71 @@ impl View {
     }
 
     /// Describes the mirrors at all other processes, at each request.
-    pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
+    pub(super) fn peers_source(&self, secured: Secured) -> http::PeersSource {
+        let view = self.clone();
+
         // Not the connections of the coordinator: a missed deadline closes a connection, with the
         // state changes on it.
-        let view = self.clone();
-        let peers = Arc::new(Peers::new(secured));
+        let connections = Arc::new(Peers::new(secured));
         Arc::new(move || {
             let requests = view
                 .others()
                 .into_iter()
-                .map(|one| describe(Arc::clone(&peers), one));
+                .map(|member| describe(Arc::clone(&connections), member));
             Box::pin(join_all(requests))
         })
     }
 
     /// Builds the status at each request.
-    pub(super) fn status(
+    pub(super) fn status_source(
         &self,
         started_at_seconds: Option<u64>,
         config: &Config,
     ) -> http::StatusSource {
-        let servers: Vec<String> = config
-            .destination
-            .bootstrap_servers
-            .iter()
-            .map(Address::to_string)
-            .collect();
-        let view = self.clone();
+        let servers = config.destination.bootstrap_servers.iter();
+        let servers: Vec<String> = servers.map(Address::to_string).collect();
         let group_id = config.group.id.clone();
+        let view = self.clone();
+
         Arc::new(move || {
             let mirrors = &view.mirrors();
-            let now = Arc::clone(&view.group.membership().borrow());
+            let membership = view.membership();
             let may_decide = view.group.lease().may_decide();
             let names = mirrors.iter().map(|mirror| &*mirror.configured.name);
+            let cluster_id = mirrors
+                .iter()
+                .find_map(|mirror| mirror.destination.cluster_id());
+
             Status {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 started_at_seconds,
                 sidecar: view.this.sidecar_id.to_string(),
-                group: group_status(&group_id, &now, &view.this(), may_decide),
-                destination: cluster_status(
-                    servers.clone(),
-                    mirrors
-                        .iter()
-                        .find_map(|mirror| mirror.destination.cluster_id()),
-                    destination_view(mirrors),
-                ),
-                recorded: recorded(view.states.model(), names),
+                group: group_status(&group_id, &membership, &view.this(), may_decide),
+                destination: cluster_status(servers.clone(), cluster_id, destination_view(mirrors)),
+                recorded: recorded_mirrors(view.states.model(), names),
                 mirrors: mirrors
                     .iter()
-                    .map(|mirror| {
-                        let mut shown = MirrorStatus::clone(&mirror.status.borrow());
-                        let model = view.states.model();
-                        let name = &mirror.configured.name;
-                        shown.elsewhere = elsewhere(model, name, &shown.partitions);
-                        delay_stops(&mut shown, &model.last_rounds(name));
-                        shown.pair = view.states.pairing(name).map(|pairing| pairing.status());
-                        shown.jobs = mirror.jobs.view();
-                        shown.switch = model.switch(name).and_then(|switch| switch.words());
-                        shown.write_fence = mirror.write_fence.notice();
-                        shown.group_repeats = mirror.jobs.repeats();
-                        shown.stop_estimate_seconds =
-                            Some(mirror.forecaster.stop_time().silent.as_secs_f64());
-                        shown
-                    })
+                    .map(|mirror| view.mirror_status(mirror))
                     .collect(),
             }
         })
+    }
+
+    /// The status of the data path, with what the state topic and the jobs know.
+    fn mirror_status(&self, mirror: &MirrorView) -> MirrorStatus {
+        let model = self.states.model();
+        let name = &mirror.configured.name;
+        let mut status = MirrorStatus::clone(&mirror.status.borrow());
+
+        status.elsewhere = partitions_elsewhere(model, name, &status.partitions);
+        delay_stops(&mut status, &model.last_rounds(name));
+        status.pair = self.states.pairing(name).map(|pairing| pairing.status());
+        status.jobs = mirror.jobs.view();
+        status.switch = model.switch(name).and_then(|switch| switch.words());
+        status.write_fence = mirror.write_fence.notice();
+        status.group_repeats = mirror.jobs.repeats();
+        status.stop_estimate_seconds = Some(mirror.forecaster.stop_time().silent.as_secs_f64());
+        status
     }
 }
 
@@ -368,7 +298,9 @@ async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerResponse {
 
 /// The destination counts as reachable if any mirror reaches it.
 fn destination_view(mirrors: &[MirrorView]) -> ContactView {
-    let views = mirrors.iter().map(|one| one.destination_contact.view());
+    let views = mirrors
+        .iter()
+        .map(|mirror| mirror.destination_contact.view());
     let best = views.min_by_key(|view| {
         let since = view.since_last_answer;
         (!view.reachable, since.is_none(), since)
@@ -388,99 +320,117 @@ fn unknown_work<'n>(
     ))
 }
 
-fn whole(count: usize) -> i64 {
+fn gauge_value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
 /// Sets the gauges of the group.
 fn show_group(
     metrics: &Metrics,
-    now: &Membership,
+    membership: &Membership,
     this: &Identity,
     brokers: &BTreeSet<BrokerId>,
-    contact: Duration,
+    silence: Duration,
 ) {
-    metrics.group_members.set(whole(now.members.len()));
-    metrics.group_generation.set(i64::from(now.generation));
-    metrics.group_contact_seconds.set(contact.as_secs_f64());
+    metrics
+        .group_members
+        .set(gauge_value(membership.members.len()));
+    metrics
+        .group_generation
+        .set(i64::from(membership.generation));
+    metrics.group_contact_seconds.set(silence.as_secs_f64());
+
     let differs = |member: &&Identity| {
         are_known_to_differ(member.config_fingerprint, this.config_fingerprint)
     };
-    let different = now.members.iter().filter(differs).count();
-    metrics.config_differs.set(whole(different));
-    let alone = without_sidecar(brokers, &now.members);
-    metrics.brokers_without_sidecar.set(whole(alone));
+    let different = membership.members.iter().filter(differs).count();
+    metrics.config_differs.set(gauge_value(different));
+
+    let alone = without_sidecar(brokers, &membership.members);
+    metrics.brokers_without_sidecar.set(gauge_value(alone));
 }
 
 /// Number of brokers without a member on their host; 0 if no member has a `broker_id`.
 fn without_sidecar(brokers: &BTreeSet<BrokerId>, members: &[Identity]) -> usize {
-    let beside: BTreeSet<BrokerId> = members.iter().filter_map(|one| one.broker_id).collect();
+    let beside: BTreeSet<BrokerId> = members
+        .iter()
+        .filter_map(|member| member.broker_id)
+        .collect();
     if beside.is_empty() {
         return 0;
     }
     brokers.difference(&beside).count()
 }
 
-fn group_status(id: &str, now: &Membership, this: &Identity, may_decide: bool) -> GroupStatus {
-    let members = now.members.iter().map(|one| MemberStatus {
-        sidecar: one.sidecar_id.to_string(),
-        broker_id: one.broker_id,
-        address: one.advertised.to_string(),
-        version: one.version.to_string(),
-        config_differs: are_known_to_differ(one.config_fingerprint, this.config_fingerprint),
+fn group_status(
+    id: &str,
+    membership: &Membership,
+    this: &Identity,
+    may_decide: bool,
+) -> GroupStatus {
+    let members = membership.members.iter().map(|member| MemberStatus {
+        sidecar: member.sidecar_id.to_string(),
+        broker_id: member.broker_id,
+        address: member.advertised.to_string(),
+        version: member.version.to_string(),
+        config_differs: are_known_to_differ(member.config_fingerprint, this.config_fingerprint),
     });
     GroupStatus {
         id: id.to_owned(),
-        generation: now.generation,
+        generation: membership.generation,
         members: members.collect(),
         may_decide,
     }
 }
 
 /// The records of these mirrors in the state topic. Leaves out mirrors without records.
-fn recorded<'n>(
+fn recorded_mirrors<'n>(
     model: &ReadModel,
     names: impl Iterator<Item = &'n str>,
 ) -> BTreeMap<String, RecordedMirror> {
-    let known = model.mirrors();
-    let of = |name: &str| {
-        let mirror = known.get(name);
-        let topics = model.topics(&Arc::from(name));
-        let held = topics.iter();
-        let held =
-            held.filter(|(_, value)| !value.restored_configs.is_empty() || value.write_denied);
+    let mirror_records = model.mirrors();
+    let mut recorded = BTreeMap::new();
+
+    for name in names.map(Arc::<str>::from) {
+        let mirror = mirror_records.get(&name);
+        let topics = model.topics(&name);
+        if mirror.is_none() && topics.is_empty() {
+            continue;
+        }
+
+        let held = topics
+            .iter()
+            .filter(|(_, value)| !value.restored_configs.is_empty() || value.write_denied);
         let held = held.map(|(topic, value)| HeldTopic {
             topic: Arc::clone(topic),
             restored_configs: value.restored_configs.clone(),
             write_denied: value.write_denied,
         });
-        let held = held.collect();
-        let late_writes = model.pick_topics(&Arc::from(name), TopicValue::late_writes);
-        (mirror.is_some() || !topics.is_empty()).then(|| RecordedMirror {
-            held,
-            late_writes,
+        let records = RecordedMirror {
+            held: held.collect(),
+            late_writes: model.pick_topics(&name, TopicValue::late_writes),
             deleting: mirror.is_some_and(|mirror| mirror.deleting),
             topics: topics
                 .into_iter()
                 .map(|(topic, value)| (topic, value.desired))
                 .collect(),
-        })
-    };
-    names
-        .filter_map(|name| Some((name.to_owned(), of(name)?)))
-        .collect()
+        };
+        recorded.insert(name.to_string(), records);
+    }
+    recorded
 }
 
-/// Sets the gauge of these topics. Its label has only the first producer, so that a further one
-/// does not begin another series.
+/// Sets the gauge of the stopped topics whose source has got further records. Its label has only the
+/// first producer, so that a further one does not begin another series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
-    let all = model.mirrors().into_keys();
-    let all: Vec<_> = all
+    let mirrors = model.mirrors().into_keys();
+    let late_writes: Vec<_> = mirrors
         .map(|mirror| (model.pick_topics(&mirror, TopicValue::late_writes), mirror))
         .collect();
+
     let gauges = &metrics.source_records_after_stop;
     gauges.reset();
-    for (topics, mirror) in all {
+    for (topics, mirror) in late_writes {
         for (topic, writes) in topics {
             let producer = match writes.producers.first() {
                 Some(first) => match &first.transactional_id {
@@ -497,26 +447,39 @@ fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
 
 /// Shows partitions as STOPPING while their groups wait for their last offsets.
 fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
-    let own = (mirror.partitions.iter_mut())
-        .map(|one| (&one.topic, one.partition, &mut one.state, &mut one.reason));
-    let others = (mirror.elsewhere.iter_mut())
-        .map(|one| (&one.topic, one.partition, &mut one.state, &mut one.reason));
-    for (topic, partition, state, reason) in own.chain(others) {
-        if rounds.delays(topic, partition, *state) {
-            *state = PartitionState::Stopping;
-            *reason = Some(rounds.reason(topic).to_owned());
-        }
+    let delay =
+        |topic: &Arc<str>, partition, state: &mut PartitionState, reason: &mut Option<String>| {
+            if rounds.delays(topic, partition, *state) {
+                *state = PartitionState::Stopping;
+                *reason = Some(rounds.reason(topic).to_owned());
+            }
+        };
+
+    for own in &mut mirror.partitions {
+        delay(&own.topic, own.partition, &mut own.state, &mut own.reason);
+    }
+    for other in &mut mirror.elsewhere {
+        delay(
+            &other.topic,
+            other.partition,
+            &mut other.state,
+            &mut other.reason,
+        );
     }
 }
 
 /// The partitions of a mirror that are in the state topic and not among `own`.
-fn elsewhere(
+fn partitions_elsewhere(
     model: &ReadModel,
     mirror: &Arc<str>,
     own: &[PartitionStatus],
 ) -> Vec<RecordedPartition> {
-    let own: BTreeSet<(&str, i32)> = own.iter().map(|one| (&*one.topic, one.partition)).collect();
+    let own: BTreeSet<(&str, i32)> = own
+        .iter()
+        .map(|status| (&*status.topic, status.partition))
+        .collect();
     let topics = model.topics(mirror);
+
     let recorded = model.partitions_of(mirror).into_iter();
     recorded
         .map(|(key, value)| (key.partition, value))
@@ -536,7 +499,6 @@ fn elsewhere(
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     fn member(id: &str, broker_id: Option<i32>, config_fingerprint: u64) -> Identity {

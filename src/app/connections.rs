@@ -1,0 +1,82 @@
+//! Makes the handles on clusters, and the TLS and logins of connections and ports, from the
+//! configuration. Must not connect.
+
+use std::sync::Arc;
+
+use truemirror_config::{Config, Connection, Http, Listener, Security};
+use truemirror_domain::address::Address;
+use truemirror_domain::side::Side;
+use truemirror_http as http;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_metrics::Metrics;
+use truemirror_security::{CertificateCallback, TlsServer, Users};
+use truemirror_server::ListenerSecurity;
+
+use crate::error::AppError;
+
+/// TLS and login of connections. `whose` names them in logs and metrics.
+pub(crate) fn secured(
+    security: &Security,
+    whose: &str,
+    connection: &Connection,
+    metrics: &Metrics,
+) -> Secured {
+    let limit = connection.connect_timeout;
+    Secured::new(security, whose, limit, expiry_observer(metrics, whose))
+}
+
+/// Sets the expiry metric of our own certificate.
+fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
+    let gauges = metrics.certificate_expiry_timestamp_seconds.clone();
+    let whose = whose.to_owned();
+    Arc::new(move |facts| gauges.with_label_values(&[&whose]).set(facts.not_after))
+}
+
+/// TLS and users of the listener. The process does not start with unreadable files, because the
+/// port would refuse or accept everybody.
+pub(crate) fn listener_security(
+    config: &Listener,
+    metrics: &Metrics,
+) -> Result<ListenerSecurity, AppError> {
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|tls| TlsServer::new("listener", tls, expiry_observer(metrics, "listener")));
+    let users = config.users_file.as_deref().map(Users::open);
+    Ok(ListenerSecurity {
+        tls: tls.transpose().map_err(AppError::Files)?,
+        users: users.transpose().map_err(AppError::Files)?,
+    })
+}
+
+/// TLS and token of the HTTP endpoint. As with the listener, the process does not start with
+/// unreadable files.
+pub(crate) fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Access, AppError> {
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|tls| TlsServer::new("http endpoint", tls, expiry_observer(metrics, "http")));
+    let token = config.token.as_ref().map(http::BearerToken::new);
+    Ok(http::Access {
+        tls: tls.transpose().map_err(AppError::Files)?,
+        token: token.transpose().map_err(AppError::Files)?,
+    })
+}
+
+/// A handle on a cluster, with separate connections.
+pub(crate) fn new_cluster(
+    config: &Config,
+    mirror: &str,
+    side: Side,
+    servers: &[Address],
+    secured: &Secured,
+) -> Result<Cluster, AppError> {
+    let connection = &config.destination.connection;
+    let options = ClusterOptions::configured(side, servers, secured, connection);
+    Cluster::new(options).map_err(|source| AppError::Address {
+        mirror: mirror.to_owned(),
+        side,
+        source,
+    })
+}

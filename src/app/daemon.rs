@@ -1,0 +1,326 @@
+//! Builds the parts of a process and starts them. Must not handle signals, read the file or serve
+//! HTTP, so that a simulation can run it.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use truemirror_config::Config;
+use truemirror_coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
+use truemirror_domain::address::Address;
+use truemirror_domain::assign::offers::Offer;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::BrokerId;
+use truemirror_host::random::random;
+use truemirror_host::{self as host, wall_clock_ms};
+use truemirror_http::StatusSource;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::membership::{
+    GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
+};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
+use truemirror_metrics::Metrics;
+use truemirror_server::{self as server, ListenerOptions};
+
+use crate::connections::{listener_security, new_cluster, secured};
+use crate::error::AppError;
+use crate::mirror_tasks::ProcessParts;
+use crate::mirrors::Mirrors;
+use crate::probes::Probes;
+use crate::service::mirror_service;
+use crate::state_watch::StateWatch;
+use crate::view::View;
+
+/// The running parts of a process, without signals, the reload of the file and the HTTP endpoint.
+/// Dropping it ends all parts at once.
+pub struct Daemon {
+    pub parts: JoinSet<Result<(), AppError>>,
+    pub(crate) stop: CancellationToken,
+    /// Takes reloaded configurations.
+    pub configs: mpsc::Sender<Config>,
+    pub(crate) view: View,
+    pub(crate) status: StatusSource,
+    pub(crate) state_error: watch::Receiver<Option<String>>,
+    pub(crate) to_peers: Secured,
+}
+
+impl Daemon {
+    #[truemirror_host::boxed]
+    pub async fn start(config: &Config, metrics: &Metrics) -> Result<Self, AppError> {
+        let addr = config.listener.bind;
+        let listener = host::Listener::bind(addr)
+            .await
+            .map_err(|source| AppError::BindListener { addr, source })?;
+
+        let mut startup = Startup::new(config, metrics);
+        let identity = identity(config, &listener);
+        let (wanted, work) = watch::channel(None);
+        let group = startup.start_member(identity.clone(), work)?;
+
+        // The state topic is created only when each mirror knows that its clusters differ.
+        let mut compared = Vec::new();
+        compared.resize_with(config.mirrors.len(), CancellationToken::new);
+        let (states, cluster) = startup.start_coordinators(&identity, &group, compared.clone())?;
+
+        let process = ProcessParts {
+            metrics: metrics.clone(),
+            to_destination: startup.to_destination.clone(),
+            states: states.clone(),
+            group: group.clone(),
+            stop: startup.stop.clone(),
+        };
+        let mirrors = Mirrors::start(config.clone(), process, compared)?;
+
+        let sharing = Sharing {
+            mirrors: mirrors.work(),
+            cluster: cluster.clone(),
+            topic: state_topic(config),
+            model: states.model().clone(),
+            group: group.clone(),
+            wanted,
+        };
+        startup
+            .parts
+            .spawn(sharing.run(startup.stop.clone()).map(Ok));
+
+        let views = mirrors.views();
+        let (configs, reloaded) = mpsc::channel(1);
+        startup.parts.spawn(mirrors.run(reloaded));
+
+        let started_at_seconds = u64::try_from(wall_clock_ms() / 1_000).ok();
+        let view = View {
+            mirrors: views,
+            this: identity,
+            group,
+            states,
+            state_partitions: config.state.partitions,
+            inspections: Arc::new(Peers::new(startup.to_peers.clone())),
+        };
+        let state_error = startup.start_watches(&view, cluster);
+        let status = view.status_source(started_at_seconds, config);
+        startup.start_listener(listener, &view, Arc::clone(&status))?;
+
+        Ok(Self {
+            parts: startup.parts,
+            stop: startup.stop,
+            configs,
+            view,
+            status,
+            state_error,
+            to_peers: startup.to_peers,
+        })
+    }
+}
+
+/// The parts that run so far, and what the next ones need.
+struct Startup<'a> {
+    config: &'a Config,
+    metrics: &'a Metrics,
+    /// TLS and login at the destination. Shared, so that all connections count failed logins
+    /// together.
+    to_destination: Secured,
+    to_peers: Secured,
+    stop: CancellationToken,
+    parts: JoinSet<Result<(), AppError>>,
+}
+
+impl<'a> Startup<'a> {
+    fn new(config: &'a Config, metrics: &'a Metrics) -> Self {
+        let connection = &config.destination.connection;
+        Self {
+            config,
+            metrics,
+            to_destination: secured(
+                &config.destination.security,
+                "destination",
+                connection,
+                metrics,
+            ),
+            to_peers: secured(&config.peers, "peers", connection, metrics),
+            stop: CancellationToken::new(),
+            parts: JoinSet::new(),
+        }
+    }
+
+    /// A new handle on the destination for a part that belongs to no mirror.
+    fn destination(&self) -> Result<Cluster, AppError> {
+        let servers = &self.config.destination.bootstrap_servers;
+        new_cluster(
+            self.config,
+            "",
+            Side::Destination,
+            servers,
+            &self.to_destination,
+        )
+    }
+
+    /// Joins the consumer group of the truemirror processes.
+    fn start_member(
+        &mut self,
+        identity: Identity,
+        work: watch::Receiver<Wanted>,
+    ) -> Result<GroupHandle, AppError> {
+        let config = self.config;
+        let cluster = self.destination()?;
+        let options = GroupOptions {
+            session_timeout: config.group.session_timeout,
+            state_topic: StateTopicName(config.state.topic.as_str().into()),
+            peers: self.to_peers.clone(),
+            ..GroupOptions::new(&config.group.id, identity)
+        };
+        let (member, group) = GroupMember::new(cluster.clone(), options, work);
+
+        let state = &config.state;
+        let mirrors = config.mirrors.iter();
+        let mirrors = mirrors.map(|mirror| mirror.name.as_str());
+        group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
+
+        let stop = self.stop.clone();
+        self.parts.spawn(async move {
+            let outcome = member.run(&stop).await;
+            cluster.close().await;
+            outcome.map_err(AppError::Group)
+        });
+        Ok(group)
+    }
+
+    /// Starts the coordinators of the state topic.
+    fn start_coordinators(
+        &mut self,
+        identity: &Identity,
+        group: &GroupHandle,
+        created_after: Vec<CancellationToken>,
+    ) -> Result<(Handle, Cluster), AppError> {
+        let config = self.config;
+        let cluster = self.destination()?;
+        let (coordinators, handle) = Coordinators::new(CoordinatorParts {
+            cluster: cluster.clone(),
+            topic: state_topic(config),
+            group: group.clone(),
+            created_after,
+            sidecar: Arc::clone(&identity.sidecar_id),
+            incarnation: format!("{:016x}", random::<u64>()).into(),
+            address: identity.advertised.to_string().into(),
+            request_timeout: config.destination.connection.request_timeout,
+            to_peers: self.to_peers.clone(),
+            wall_clock_ms,
+            metrics: self.metrics.clone(),
+        });
+
+        let stop = self.stop.clone();
+        let closed = cluster.clone();
+        self.parts.spawn(async move {
+            coordinators.run(stop).await;
+            closed.close().await;
+            Ok(())
+        });
+        Ok((handle, cluster))
+    }
+
+    /// Starts the watch over the state topic, the probes and the verdicts. Returns why the state topic
+    /// takes no writes.
+    fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
+        let destination = &self.config.destination;
+        let (shown, state_error) = watch::channel(None);
+        let state_watch = StateWatch {
+            cluster,
+            topic: self.config.state.topic.as_str().into(),
+            request_timeout: destination.connection.request_timeout,
+            states: view.states.clone(),
+            metrics: self.metrics.clone(),
+            shown,
+        };
+
+        let takeover = destination.takeover.as_ref();
+        let probes = Probes {
+            view: view.clone(),
+            peers: Peers::new(self.to_peers.clone()),
+            takeover_broker: takeover.map(|table| BrokerId(table.broker_id)),
+        };
+
+        let verdicts = view.clone().watch_verdicts(self.metrics.clone());
+        for endless in [
+            state_watch.run().boxed(),
+            probes.run().boxed(),
+            verdicts.boxed(),
+        ] {
+            let until_stop = self.stop.clone().run_until_cancelled_owned(endless);
+            self.parts.spawn(until_stop.map(|_| Ok(())));
+        }
+        state_error
+    }
+
+    fn start_listener(
+        &mut self,
+        listener: host::Listener,
+        view: &View,
+        status: StatusSource,
+    ) -> Result<(), AppError> {
+        let service = mirror_service(view, status).in_group(&self.config.group.id);
+        let options = ListenerOptions::new(&self.config.limits);
+        let security = listener_security(&self.config.listener, self.metrics)?;
+
+        let serving = server::serve_port(
+            listener,
+            service,
+            self.metrics.clone(),
+            options,
+            security,
+            self.stop.clone(),
+        );
+        self.parts.spawn(serving.map(Ok));
+        Ok(())
+    }
+}
+
+/// The identity of this process in the group.
+fn identity(config: &Config, listener: &host::Listener) -> Identity {
+    let broker_id = config.destination.broker_id;
+    let sidecar_id = match (&config.group.member_id, broker_id) {
+        (Some(member_id), _) => member_id.clone(),
+        (None, Some(broker_id)) => broker_id.to_string(),
+        (None, None) => host_name(),
+    };
+
+    Identity {
+        sidecar_id: sidecar_id.into(),
+        broker_id: broker_id.map(BrokerId),
+        advertised: advertised_address(config, listener),
+        version: env!("CARGO_PKG_VERSION").into(),
+        config_fingerprint: config.fingerprint(),
+    }
+}
+
+/// The address at which other processes call the listener.
+fn advertised_address(config: &Config, listener: &host::Listener) -> Address {
+    if let Some(advertised) = &config.listener.advertised {
+        return advertised.clone();
+    }
+
+    let bound = listener.local_addr().unwrap_or(config.listener.bind);
+    let host = if bound.ip().is_unspecified() {
+        host_name()
+    } else {
+        bound.ip().to_string()
+    };
+    Address {
+        host: host.into(),
+        port: bound.port(),
+    }
+}
+
+fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
+fn state_topic(config: &Config) -> StateTopic {
+    StateTopic {
+        name: config.state.topic.as_str().into(),
+        partitions: config.state.partitions,
+        replication_factor: config.state.replication_factor,
+    }
+}

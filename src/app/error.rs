@@ -1,0 +1,99 @@
+//! Why the daemon did not start or did not end in order, and the time that it has to end.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::task::JoinError;
+use truemirror_domain::side::Side;
+use truemirror_kafka::membership::GroupError;
+use truemirror_kafka::network::connect::BadAddress;
+use truemirror_security::FileError;
+use truemirror_sync::topics::TopicsError;
+
+/// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5
+/// s for unanswered appends, and the HTTP endpoint, which ends last, waits 2 s.
+pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Why the daemon could not start or did not end well.
+#[derive(Debug, thiserror::Error)]
+pub enum AppError {
+    /// The port of the HTTP endpoint is not available.
+    #[error("cannot listen on {addr} (http.bind)")]
+    Bind {
+        /// The configured address.
+        addr: SocketAddr,
+        /// The error of the system.
+        source: io::Error,
+    },
+    /// The port of the listener is not available.
+    #[error("cannot listen on {addr} (listener.bind)")]
+    BindListener {
+        /// The configured address.
+        addr: SocketAddr,
+        /// The error of the system.
+        source: io::Error,
+    },
+    /// Certificates, users or tokens of a port.
+    #[error("cannot use the TLS or login files of a port: {0}")]
+    Files(FileError),
+    /// Without signals, the process could not stop in order.
+    #[error("cannot handle signals")]
+    Signals(#[source] io::Error),
+    /// A metric exists twice or has a bad name.
+    #[error("cannot set up the metrics")]
+    Metrics(#[from] prometheus::Error),
+    /// A bootstrap server is not an address.
+    #[error("mirror {mirror}: a bootstrap server of the {side} is not host:port")]
+    Address {
+        /// The mirror.
+        mirror: String,
+        /// The cluster.
+        side: Side,
+        /// The cause.
+        source: BadAddress,
+    },
+    /// The configuration of a mirror is wrong.
+    #[error("mirror {mirror} cannot run")]
+    Topics {
+        /// The mirror.
+        mirror: String,
+        /// The cause.
+        source: TopicsError,
+    },
+    /// The process is not a member of the group.
+    #[error(
+        "cannot join the consumer group of the truemirror processes (group.id, group.member_id)"
+    )]
+    Group(#[source] GroupError),
+    /// A task panicked.
+    #[error("an internal task panicked; the log has a line with its place")]
+    Part(#[from] JoinError),
+    /// A task ended without a stop.
+    #[error("an internal task ended unexpectedly")]
+    EndedEarly,
+    /// Not all tasks ended in time.
+    #[error(
+        "{parts} internal tasks still ran {} seconds or more after the stop signal",
+        STOP_DEADLINE.as_secs()
+    )]
+    StopDeadline {
+        /// Number of tasks.
+        parts: usize,
+    },
+}
+
+impl AppError {
+    /// True if the operator must correct the configuration.
+    pub fn is_bad_config(&self) -> bool {
+        matches!(
+            self,
+            Self::Address { .. }
+                | Self::Files(_)
+                | Self::Topics {
+                    source: TopicsError::SameCluster { .. },
+                    ..
+                }
+        )
+    }
+}

@@ -1,0 +1,461 @@
+//! Builds the parts of one mirror, and runs its tasks: topics, data path and jobs. Must not know
+//! the other mirrors.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use truemirror_config::{Config, Mirror, NameFilter, TopicFilter};
+use truemirror_coordinator::{Handle, Pairing, TopicSelector, Upstream};
+use truemirror_domain::address::Address;
+use truemirror_domain::append::DRAIN;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::topics::desired::TopicSet;
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_failover::forecast::Forecaster;
+use truemirror_failover::listing::Lister;
+use truemirror_failover::removals::Previews;
+use truemirror_failover::switch::Switcher;
+use truemirror_failover::write_fence::WriteFence;
+use truemirror_failover::{epochs, source_watch};
+use truemirror_host::wall_clock_ms;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_metrics::Metrics;
+use truemirror_mirror::MirrorParts;
+use truemirror_mirror::status::cluster_status;
+use truemirror_readiness::Inspector;
+use truemirror_removal::Settings;
+use truemirror_server::ConfiguredMirror;
+use truemirror_sync::access::read_only::{self, ReadOnly};
+use truemirror_sync::access::{acls, quotas, standby_fence};
+use truemirror_sync::configs::{ConfigSync, bulk_fill};
+use truemirror_sync::groups::{self, LastRound, SwitchRounds};
+use truemirror_sync::jobs::Jobs;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::late_starts;
+use truemirror_sync::topics::{self, TopicsError, TopicsOptions};
+use truemirror_takeover::Takeover;
+
+use crate::connections::{new_cluster, secured};
+use crate::error::AppError;
+use crate::view::MirrorView;
+
+/// The parts of the process that all mirrors use.
+pub(super) struct ProcessParts {
+    pub(super) metrics: Metrics,
+    pub(super) to_destination: Secured,
+    pub(super) states: Handle,
+    pub(super) group: GroupHandle,
+    pub(super) stop: CancellationToken,
+}
+
+/// What a mirror is built from.
+pub(super) struct MirrorBuilder<'a> {
+    pub(super) config: &'a Config,
+    pub(super) mirror: &'a Mirror,
+    pub(super) process: &'a ProcessParts,
+    /// The topic filters of earlier configurations of this mirror.
+    pub(super) earlier_filters: Vec<TopicFilter>,
+    pub(super) memory_share: Arc<AtomicUsize>,
+    /// Cancelled when source and destination are known to be different clusters.
+    pub(super) compared: CancellationToken,
+    /// The takeover of the first mirror of the process, whose lock all later ones share.
+    pub(super) first_takeover: &'a mut Option<Takeover>,
+}
+
+/// The tasks of a mirror, before they run.
+pub(super) struct MirrorTasks {
+    context: MirrorContext,
+    preparing: BoxFuture<'static, Result<(), TopicsError>>,
+    copying: BoxFuture<'static, ()>,
+    jobs: Vec<BoxFuture<'static, ()>>,
+    compared: CancellationToken,
+}
+
+impl MirrorBuilder<'_> {
+    pub(super) fn build(mut self) -> Result<(MirrorView, MirrorTasks), AppError> {
+        let mirror = self.mirror;
+        let (sets, topics) = watch::channel(Arc::default());
+        let context = self.context(topics)?;
+        let upstream = Upstream::default();
+        self.set_pairing(&context, &upstream);
+        let takeover = self.takeover(&context);
+
+        // One entry per topic in comparison. If the queue is full, the mirror retries.
+        let (hold, hold_requests) = mpsc::channel(256);
+        let configs = ConfigSync {
+            context: context.clone(),
+            exclude: mirror.topics.config_exclude.clone(),
+            hold: hold.clone(),
+            upstream: upstream.clone(),
+        };
+        let (status, shown_status) = watch::channel(Arc::new(self.first_status(&context)));
+        let (switch_rounds, switch_requests) = SwitchRounds::channel();
+        let view = self.view(configs, switch_rounds, shown_status, takeover.clone());
+
+        let (last_round, last_round_requests) = LastRound::channel();
+        let read_only = Arc::new(ReadOnly::new(context.clone(), mirror.read_only));
+        let mut jobs = vec![groups::run(
+            context.clone(),
+            self.copied_groups(),
+            mirror.groups.interval,
+            last_round_requests,
+            switch_requests,
+        )];
+        jobs.extend(self.other_jobs(&view, Arc::clone(&read_only)));
+
+        let options = self.topics_options(last_round, read_only, takeover.clone());
+        let on_unselected = mirror.topics.on_unselected;
+        let preparing = topics::run(
+            context.clone(),
+            options,
+            upstream.clone(),
+            on_unselected,
+            sets,
+            hold_requests,
+        );
+
+        let parts = self.data_path_parts(&context, hold, status, takeover);
+        let copying = truemirror_mirror::run(parts, upstream);
+
+        let tasks = MirrorTasks {
+            context,
+            preparing,
+            copying,
+            jobs,
+            compared: self.compared,
+        };
+        Ok((view, tasks))
+    }
+
+    /// Each mirror has connections of its own to both clusters, and its own stop token.
+    fn context(&self, topics: watch::Receiver<Arc<TopicSet>>) -> Result<MirrorContext, AppError> {
+        let Self {
+            config,
+            mirror,
+            process,
+            ..
+        } = *self;
+        let name = mirror.name.as_str();
+        let connection = &config.destination.connection;
+        let stop = process.stop.child_token();
+
+        let whose = format!("source of {name}");
+        let to_source = secured(
+            &mirror.source.security,
+            &whose,
+            connection,
+            &process.metrics,
+        )
+        .with_prefix(&mirror.topics.filter.prefix);
+        let servers = &mirror.source.bootstrap_servers;
+        let source = new_cluster(config, name, Side::Source, servers, &to_source)?;
+
+        let servers = &config.destination.bootstrap_servers;
+        let destination = new_cluster(
+            config,
+            name,
+            Side::Destination,
+            servers,
+            &process.to_destination,
+        )?;
+        process
+            .states
+            .model()
+            .show_late_starts(&source, &destination);
+
+        Ok(MirrorContext {
+            mirror: name.into(),
+            source,
+            destination,
+            source_contact: Arc::new(Contact::new(name, Side::Source)),
+            destination_contact: Arc::new(Contact::new(name, Side::Destination)),
+            source_cluster_id: mirror.source.cluster_id.as_deref().map(Arc::from),
+            topics,
+            states: process.states.clone(),
+            metrics: process.metrics.clone(),
+            jobs: Arc::new(Jobs::new(
+                name.into(),
+                process.metrics.clone(),
+                wall_clock_ms,
+            )),
+            refresh_interval: mirror.metadata_refresh_interval,
+            request_timeout: connection.request_timeout,
+            wall_clock_ms,
+            stop,
+        })
+    }
+
+    fn set_pairing(&self, context: &MirrorContext, upstream: &Upstream) {
+        // A drill copies the table of its mirror, but runs in one direction.
+        let pairing = if is_of_drill(&self.mirror.name) {
+            None
+        } else {
+            let clusters = [&context.source, &context.destination];
+            Pairing::of(
+                self.config,
+                self.mirror,
+                clusters,
+                context.states.model(),
+                upstream,
+            )
+        };
+        context.states.set_pairing(&self.mirror.name, pairing);
+    }
+
+    fn takeover(&mut self, context: &MirrorContext) -> Option<Takeover> {
+        let destination = &self.config.destination;
+        let table = destination.takeover.as_ref()?;
+        let takeover = Takeover::new(context.destination.clone(), table, &destination.connection);
+
+        let first = self.first_takeover.get_or_insert_with(|| takeover.clone());
+        Some(takeover.sharing_broker_id(first))
+    }
+
+    fn source_servers(&self) -> Vec<String> {
+        let servers = self.mirror.source.bootstrap_servers.iter();
+        servers.map(Address::to_string).collect()
+    }
+
+    /// `None` if the mirror copies no group.
+    fn copied_groups(&self) -> Option<NameFilter> {
+        let groups = &self.mirror.groups;
+        groups.sync.then(|| groups.filter.clone())
+    }
+
+    /// The status until the data path publishes one.
+    fn first_status(&self, context: &MirrorContext) -> MirrorStatus {
+        MirrorStatus {
+            name: self.mirror.name.clone(),
+            source: cluster_status(self.source_servers(), None, context.source_contact.view()),
+            ..MirrorStatus::default()
+        }
+    }
+
+    fn view(
+        &self,
+        configs: ConfigSync,
+        switch_rounds: SwitchRounds,
+        status: watch::Receiver<Arc<MirrorStatus>>,
+        takeover: Option<Takeover>,
+    ) -> MirrorView {
+        let Self { config, mirror, .. } = *self;
+        let ConfigSync {
+            context, upstream, ..
+        } = &configs;
+
+        let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
+            .with_origins(upstream, &context.destination);
+        let lister = Lister {
+            context: context.clone(),
+            selector,
+            on_divergence: mirror.policy.on_divergence,
+        };
+        let write_fence = WriteFence::new(context.clone(), upstream.clone());
+        let switcher = Switcher {
+            lister: lister.clone(),
+            configs: configs.clone(),
+            groups: mirror.groups.sync.then_some(switch_rounds),
+            group_filter: mirror.groups.filter.clone(),
+            fence: write_fence.clone(),
+        };
+
+        let inspector = Inspector::new(
+            config,
+            mirror,
+            [&context.source, &context.destination],
+            (context.states.model(), upstream),
+            context.states.pairing(&mirror.name),
+        );
+        let previews = Previews {
+            context: context.clone(),
+            settings: Arc::new(Settings::of(mirror, context.request_timeout)),
+            state_topic: config.state.topic.as_str().into(),
+            takeover,
+        };
+        let forecaster =
+            Forecaster::listing(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
+
+        MirrorView {
+            topics: context.topics.clone(),
+            status,
+            configured: ConfiguredMirror {
+                name: mirror.name.as_str().into(),
+                filter: mirror.topics.filter.clone(),
+                source_bootstrap: self.source_servers().join(",").into(),
+            },
+            source_contact: Arc::clone(&context.source_contact),
+            destination_contact: Arc::clone(&context.destination_contact),
+            destination: context.destination.clone(),
+            jobs: Arc::clone(&context.jobs),
+            forecaster,
+            lister,
+            configs,
+            write_fence,
+            previews,
+            switcher,
+            inspector: Arc::new(inspector),
+        }
+    }
+
+    /// All jobs but that for the offsets of groups.
+    fn other_jobs(
+        &self,
+        view: &MirrorView,
+        read_only: Arc<ReadOnly>,
+    ) -> Vec<BoxFuture<'static, ()>> {
+        let mirror = self.mirror;
+        let ConfigSync {
+            context, upstream, ..
+        } = &view.configs;
+        let mut jobs = Vec::new();
+
+        if let Some(filter) = self.copied_groups() {
+            jobs.push(groups::configs::run(
+                context.clone(),
+                filter,
+                mirror.groups.interval,
+            ));
+        }
+        if let Some(pairing) = context.states.pairing(&mirror.name) {
+            let is_fenced = mirror.policy.fence_standby;
+            jobs.push(standby_fence::run(
+                context.clone(),
+                pairing,
+                Arc::clone(&read_only),
+                is_fenced,
+            ));
+        }
+
+        jobs.extend([
+            view.configs.clone().run(),
+            bulk_fill::run(context.clone()),
+            view.switcher.clone().run(),
+            epochs::run(context.clone()),
+            // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
+            read_only::run(read_only),
+            view.write_fence.clone().run(),
+            source_watch::run(
+                context.clone(),
+                view.lister.selector.clone(),
+                upstream.clone(),
+            ),
+        ]);
+
+        if mirror.topics.start != Start::Earliest {
+            jobs.push(late_starts::run(context.clone(), mirror.topics.start));
+        }
+        if !mirror.acls.filter.is_empty() {
+            let filter = mirror.acls.filter.clone();
+            jobs.push(acls::run(context.clone(), filter, upstream.clone()));
+        }
+        if mirror.quotas.sync {
+            let client_id = self.config.destination.connection.client_id.as_str();
+            jobs.push(quotas::run(context.clone(), client_id.into()));
+        } else {
+            jobs.push(quotas::withdraw_claims(context.clone()));
+        }
+        jobs
+    }
+
+    fn topics_options(
+        &self,
+        last_round: LastRound,
+        read_only: Arc<ReadOnly>,
+        takeover: Option<Takeover>,
+    ) -> TopicsOptions {
+        let mirror = self.mirror;
+        TopicsOptions {
+            filter: mirror.topics.filter.clone(),
+            earlier: self.earlier_filters.clone(),
+            config_exclude: mirror.topics.config_exclude.clone(),
+            replication_factor: mirror.topics.replication_factor,
+            on_divergence: mirror.policy.on_divergence,
+            rescue: mirror.policy.rescue,
+            prefix_limit: mirror.fill.longest_prefix(),
+            state_topic: self.config.state.topic.as_str().into(),
+            fingerprint: mirror.fingerprint(),
+            compared: self.compared.clone(),
+            last_round: mirror.groups.sync.then_some(last_round),
+            read_only,
+            takeover,
+        }
+    }
+
+    fn data_path_parts(
+        &self,
+        context: &MirrorContext,
+        hold: mpsc::Sender<Arc<str>>,
+        status: watch::Sender<Arc<MirrorStatus>>,
+        takeover: Option<Takeover>,
+    ) -> MirrorParts {
+        MirrorParts {
+            config: self.mirror.clone(),
+            memory_bytes: Arc::clone(&self.memory_share),
+            verify: self.config.verify,
+            request_timeout: context.request_timeout,
+            source: context.source.clone(),
+            destination: context.destination.clone(),
+            source_contact: Arc::clone(&context.source_contact),
+            topics: context.topics.clone(),
+            hold,
+            status,
+            metrics: context.metrics.clone(),
+            wall_clock_ms,
+            states: context.states.clone(),
+            group: self.process.group.clone(),
+            unfenced_wait: self.config.group.session_timeout + DRAIN,
+            takeover,
+            stop: context.stop.clone(),
+        }
+    }
+}
+
+impl MirrorTasks {
+    /// Ends all tasks of the mirror.
+    pub(super) fn stop_token(&self) -> CancellationToken {
+        self.context.stop.clone()
+    }
+
+    /// Runs until all tasks have ended, and returns the first error. When one task ends, the others
+    /// stop.
+    pub(super) async fn run(self) -> Result<(), AppError> {
+        let context = self.context;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(self.preparing);
+        tasks.spawn(self.copying.map(Ok));
+        for job in self.jobs {
+            tasks.spawn(job.map(Ok));
+        }
+
+        let mut outcome = Ok(());
+        while let Some(ended) = tasks.join_next().await {
+            context.stop.cancel();
+            let ended = match ended {
+                Ok(Ok(())) => Ok(()),
+                Ok(Err(source)) => Err(AppError::Topics {
+                    mirror: context.mirror.to_string(),
+                    source,
+                }),
+                Err(panic) => Err(AppError::Part(panic)),
+            };
+            outcome = outcome.and(ended);
+        }
+
+        context.source.close().await;
+        context.destination.close().await;
+        if outcome.is_ok() {
+            // The state topic must not wait for a mirror that has ended.
+            self.compared.cancel();
+        }
+        outcome
+    }
+}

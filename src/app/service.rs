@@ -1,0 +1,158 @@
+//! Joins the listener to the mirrors of this process: hands each call to the part of the mirror
+//! that does the work. Must not decide anything.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use truemirror_coordinator::TopicSelector;
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::types::BrokerId;
+use truemirror_failover::epochs;
+use truemirror_kafka::membership::Identity;
+use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
+use truemirror_sync::access::left_fences;
+use truemirror_wire::mirror_rpc::{
+    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
+};
+use truemirror_wire::switch_record::SwitchResult;
+
+use crate::view::View;
+
+/// A stop waits this long for the last ACLs, quotas and configs of groups.
+const LAST_ROUNDS: Duration = Duration::from_secs(2);
+
+/// The service behind the listener.
+pub(crate) fn mirror_service(view: &View, status: StatusSource) -> MirrorService {
+    let forecasts = Forecasts::new({
+        let view = view.clone();
+        move |mirror| {
+            let forecaster = view.mirror(mirror)?.forecaster;
+            Some(async move { forecaster.forecast().await }.boxed())
+        }
+    });
+
+    let views = view.mirrors.clone();
+    let mirrors = move || {
+        let views = views.borrow();
+        views.iter().map(|view| view.configured.clone()).collect()
+    };
+
+    let members = {
+        let view = view.clone();
+        move || {
+            let others = view.others();
+            std::iter::once(&view.this)
+                .chain(&others)
+                .map(member)
+                .collect()
+        }
+    };
+
+    let sidecar = Arc::clone(&view.this.sidecar_id);
+    MirrorService::new(
+        view.states.clone(),
+        Arc::new(mirrors),
+        status,
+        Arc::new(members),
+        sidecar,
+        forecasts,
+    )
+    .with_sources(Arc::new(view.clone()))
+}
+
+fn member(identity: &Identity) -> MirrorMember {
+    MirrorMember {
+        sidecar: Arc::clone(&identity.sidecar_id),
+        host: Arc::clone(&identity.advertised.host),
+        port: i32::from(identity.advertised.port),
+        broker_id: identity.broker_id.unwrap_or(BrokerId(-1)),
+        version: Arc::clone(&identity.version),
+    }
+}
+
+impl Sources for View {
+    fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>> {
+        let view = self.clone();
+        async move { serde_json::to_vec(&view.report(request).await).unwrap_or_default() }.boxed()
+    }
+
+    fn blocked_stop(&self, mirror: &str) -> Option<String> {
+        truemirror_readiness::blocked_stop(
+            &self.group.membership().borrow().members,
+            &self.group.offers(),
+            mirror,
+        )
+    }
+
+    fn blocked_command(&self, mirror: &str) -> Option<String> {
+        truemirror_readiness::blocked_command(
+            &self.group.membership().borrow().members,
+            &self.group.offers(),
+            &self.this.sidecar_id,
+            mirror,
+        )
+    }
+
+    fn selector(&self, mirror: &str) -> Option<TopicSelector> {
+        Some(self.mirror(mirror)?.lister.selector)
+    }
+
+    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
+        let lister = self.mirror(mirror)?.lister;
+        Some(async move { lister.list().await }.boxed())
+    }
+
+    fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>> {
+        let context = self.mirror(mirror)?.lister.context;
+        Some(async move { epochs::forecast(&context).await }.boxed())
+    }
+
+    fn check_switch(
+        &self,
+        mirror: &str,
+        options: SwitchOptions,
+        result: SwitchResult,
+    ) -> Option<BoxFuture<'static, SwitchResult>> {
+        let switcher = self.mirror(mirror)?.switcher;
+        Some(async move { Box::pin(switcher.dry_run(options, result)).await }.boxed())
+    }
+
+    fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
+        let previews = self.mirror(&query.mirror_name)?.previews;
+        Some(async move { previews.answer(&query).await }.boxed())
+    }
+
+    fn lift_left_fences(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let context = self.mirror(mirror).map(|view| view.lister.context);
+        Box::pin(async move {
+            match context {
+                Some(context) => left_fences::lift(&context, topics)
+                    .await
+                    .map_err(|error| error.to_string()),
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {
+        let configs = self.mirror(mirror).map(|view| view.configs);
+        Box::pin(async move {
+            if let Some(configs) = configs {
+                let jobs = Arc::clone(&configs.context.jobs);
+                // Each job logs its own failure, and a stop goes on.
+                let _outcomes = tokio::join!(
+                    configs.last_round(&topics),
+                    tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())
+                );
+            }
+        })
+    }
+}
