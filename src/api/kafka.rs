@@ -115,7 +115,8 @@ pub mod leaders {
 
 pub mod login {
     pub use truemirror_kafka::network::errors::LoginError;
-    pub use truemirror_kafka::network::login::Login;
+
+    pub use crate::legacy::security::Login;
 }
 
 pub mod oauth {
