@@ -139,8 +139,8 @@ pub async fn serve_port<S: Service>(
                     () = stop.cancelled() => break,
                     Some(_) = connections.join_next() => continue,
                     () = sleep_until(next_reload) => {
-                        // A task of its own reads the file, so that new connections do not wait. Only one
-                        // such task runs. Errors of the file are logged there.
+                        // A task of its own reads the file, so that new connections do not wait.
+                        // Only one such task runs. Errors of the file are logged there.
                         if let Some(users) = security.users.clone()
                             && reload_task.as_ref().is_none_or(AbortHandle::is_finished)
                         {

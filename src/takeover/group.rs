@@ -358,7 +358,8 @@ impl Cohort<'_> {
         self.check_steps(&steps)?;
 
         let must_fence = steps.contains(&TakeoverStep::Fence);
-        // truemirror joins partitions only while it is fenced, so it stays fenced until it has joined all.
+        // truemirror joins partitions only while it is fenced, so it stays fenced until it has
+        // joined all.
         let must_unfence = steps.contains(&TakeoverStep::Unfence)
             && !steps
                 .iter()
@@ -462,8 +463,8 @@ impl Cohort<'_> {
             .find(|taken| taken.partition == *partition)
     }
 
-    /// Changes replicas. If a reassignment that was to be cancelled has ended meanwhile, truemirror is
-    /// a full replica, and a second request removes it.
+    /// Changes replicas. If a reassignment that was to be cancelled has ended meanwhile, truemirror
+    /// is a full replica, and a second request removes it.
     async fn assign(
         &mut self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,

@@ -248,7 +248,10 @@ impl TakenPartition {
     /// True if the partition needs nothing more than this step.
     pub(super) fn is_settled(&self, step: &TakeoverStep) -> bool {
         // Metadata without truemirror can be older than the reassignment that adds it.
-        let is_joining = matches!(&self.last_step, Some((TakeoverStep::Assign(_), at)) if at.elapsed() < METADATA_LAG);
+        let is_joining = match &self.last_step {
+            Some((TakeoverStep::Assign(_), at)) => at.elapsed() < METADATA_LAG,
+            _ => false,
+        };
         self.outcome.is_some()
             && !is_joining
             && matches!(step, TakeoverStep::Done | TakeoverStep::Incomplete(_))

@@ -23,8 +23,8 @@ impl Partition {
         &mut self.bulk
     }
 
-    /// Notes before the first record whether the partition may get a bulk fill, and so copies in the
-    /// state LOG_TRUNCATION. This is a guess, because only the first response shows the holes.
+    /// Notes before the first record whether the partition may get a bulk fill, and so copies in
+    /// the state LOG_TRUNCATION. This is a guess, because only the first response shows the holes.
     pub(crate) fn consider_bulk(&mut self, cx: &Context) {
         if matches!(self.state(), State::Aligning { .. }) {
             let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);

@@ -153,8 +153,8 @@ impl Chunks {
         failure.map_or(Ok(()), |failure| Err(ChunkError::Plan(failure)))
     }
 
-    /// Adds the records of the batch from the reading position on. The batch keeps its holes, because
-    /// a follower, unlike a leader, takes a batch that lacks offsets.
+    /// Adds the records of the batch from the reading position on. The batch keeps its holes,
+    /// because a follower, unlike a leader, takes a batch that lacks offsets.
     fn add_from_reading(&mut self, batch: &RawBatch) -> Result<(), ChunkError> {
         let header = &batch.header;
         if has_fillers(batch, self.reading.offset) {
