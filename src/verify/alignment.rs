@@ -7,7 +7,7 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
-    AlignFailure, CommonRecords, Ends, InitialCheck, Ownership, first_look,
+    AlignFailure, CommonRecords, Ends, InitialCheck, Ownership, judge_ends,
 };
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
@@ -319,7 +319,7 @@ impl Request {
         }
 
         let judged_ends = self.without_removed(ends).await?;
-        let check = first_look(&judged_ends, writer_ahead.unwrap_or(ProducerId::NONE));
+        let check = judge_ends(&judged_ends, writer_ahead.unwrap_or(ProducerId::NONE));
         let from = match check {
             InitialCheck::Empty => {
                 // This turn may never copy a record. Without an epoch, the next turn would not

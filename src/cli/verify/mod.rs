@@ -13,7 +13,7 @@ use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::{MissedTickBehavior, interval};
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
-use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
@@ -173,7 +173,7 @@ async fn verify_mirror(
         there: there.as_ref().zip(cluster_id.as_ref()),
     };
     let history = |partition: &TopicPartition, ids| {
-        let common = earlier.renewed(partition, ids, Shared::default());
+        let common = earlier.renewed(partition, ids, CommonRecords::default());
         let (source, destination) = ids;
         let notes = earlier.compaction_notes(
             &partition.topic,
