@@ -96,7 +96,11 @@ decisions! {
 
     /// Records the values that `stop` sets back for held configs, each topic independently. True if
     /// the topic is held now. See `Draft::renew_restored`.
-    fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<ConfigChange>)>) -> Vec<bool> {
+    fn renew_restored(
+        draft,
+        mirror: Arc<str>,
+        topics: Vec<(Arc<str>, Vec<ConfigChange>)>
+    ) -> Vec<bool> {
         topics.into_iter()
             .map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
             .collect()

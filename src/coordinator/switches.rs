@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use truemirror_domain::shard::{Command, StopOptions};
-use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
+use truemirror_domain::state_topic::switch::SwitchValue;
 
 use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
@@ -39,11 +39,12 @@ impl Handle {
     pub async fn stop_switch(
         &self,
         mirror: &Arc<str>,
-        (from, value): (SwitchStep, SwitchValue),
+        value: SwitchValue,
         options: StopOptions,
         command: Option<Command>,
         until: Instant,
     ) -> Result<bool, Unavailable> {
+        let from = value.step;
         self.decide(mirror, move |draft, mirror| {
             Instant::now() <= until
                 && draft.stop_switch(mirror, from, value, options, command.as_ref())

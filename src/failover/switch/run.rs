@@ -296,7 +296,7 @@ impl<'s> SwitchRun<'s> {
 
         // The source can get records after the comparison, so an old one does not allow the stop.
         let deadline = compared_at + COMPARISON_LIFETIME;
-        let switch = (self.switch.step, self.switch.clone());
+        let switch = self.switch.clone();
         let is_stopped = states
             .stop_switch(mirror, switch, options, command, deadline)
             .await?;
