@@ -22,14 +22,19 @@ pub fn selected<'c>(
     config: &'c Config,
     name: Option<&str>,
 ) -> Result<Vec<&'c Mirror>, UnknownMirror> {
-    let all = config.mirrors.iter();
-    let mirrors: Vec<&Mirror> = all
+    let mirrors: Vec<&Mirror> = config
+        .mirrors
+        .iter()
         .filter(|mirror| name.is_none_or(|name| name == mirror.name))
         .collect();
     match name {
         Some(name) if mirrors.is_empty() => Err(UnknownMirror {
             name: name.to_owned(),
-            known: config.mirrors.iter().map(|m| m.name.clone()).collect(),
+            known: config
+                .mirrors
+                .iter()
+                .map(|mirror| mirror.name.clone())
+                .collect(),
         }),
         _ => Ok(mirrors),
     }
@@ -42,7 +47,10 @@ pub enum NotOneMirror {
     #[error(transparent)]
     Unknown(#[from] UnknownMirror),
     /// There are several mirrors.
-    #[error("the configuration has several mirrors; add --mirror with one of these names: {}", .0.join(", "))]
+    #[error(
+        "the configuration has several mirrors; add --mirror with one of these names: {}",
+        .0.join(", ")
+    )]
     Several(Vec<String>),
 }
 
@@ -86,6 +94,11 @@ impl<'c> Endpoint<'c> {
             security: &mirror.source.security,
             connection: &config.destination.connection,
         }
+    }
+
+    /// True if both reach the same servers as the same principal.
+    pub(crate) fn has_same_login(self, other: Endpoint<'_>) -> bool {
+        self.servers == other.servers && self.security == other.security
     }
 
     pub fn secured(self) -> Secured {

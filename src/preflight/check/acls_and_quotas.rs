@@ -15,28 +15,26 @@ struct Kind {
     right: Operation,
     /// The change that needs this right.
     change: &'static str,
-    /// Why a cluster has none, and the remedy.
-    none: [&'static str; 2],
+    /// Why a cluster cannot have any.
+    unsupported: &'static str,
+    /// The remedy for this.
+    remedy: &'static str,
 }
 
 const ACLS: Kind = Kind {
     check: "acls",
     right: ALTER,
     change: "create ACLs",
-    none: [
-        "the cluster has no authorizer, truemirror copies no ACLs",
-        "set authorizer.class.name on its brokers, or empty mirror.acls.include",
-    ],
+    unsupported: "the cluster has no authorizer, truemirror copies no ACLs",
+    remedy: "set authorizer.class.name on its brokers, or empty mirror.acls.include",
 };
 
 const QUOTAS: Kind = Kind {
     check: "quotas",
     right: ALTER_CONFIGS,
     change: "set quotas",
-    none: [
-        "older than Kafka 2.6, truemirror copies no quotas",
-        "upgrade its brokers, or set mirror.quotas.sync = false",
-    ],
+    unsupported: "older than Kafka 2.6, truemirror copies no quotas",
+    remedy: "upgrade its brokers, or set mirror.quotas.sync = false",
 };
 
 /// Checks that truemirror can read the ACLs of the source and change those of the destination.
@@ -47,19 +45,24 @@ pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
     if mirror.acls.filter.is_empty() {
         return;
     }
-    let there = source.acls().await.map(|rules| {
+
+    let at_source = source.acls().await.map(|rules| {
         let rules = rules?;
-        let acl_resource = rules.iter().filter(|rule| mirror.acls.filter.matches(rule));
-        let acl_resource = acl_resource.count();
-        let all = rules.len();
+        let matching = rules
+            .iter()
+            .filter(|rule| mirror.acls.filter.matches(rule))
+            .count();
+        let total = rules.len();
         Some(format!(
-            "{acl_resource} of {all} ACLs match mirror.acls.include"
+            "{matching} of {total} ACLs match mirror.acls.include"
         ))
     });
-    let here = destination.acls().await;
-    let here = here.map(|rules| rules.map(|_| "truemirror can change ACLs".to_owned()));
-    ACLS.row(mirror, source, there, report).await;
-    ACLS.row(mirror, destination, here, report).await;
+    let at_destination = destination.acls().await;
+    let at_destination =
+        at_destination.map(|rules| rules.map(|_| "truemirror can change ACLs".to_owned()));
+
+    ACLS.row(mirror, source, at_source, report).await;
+    ACLS.row(mirror, destination, at_destination, report).await;
 }
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
@@ -70,6 +73,7 @@ pub(super) async fn quotas(pair: &Pair<'_>, report: &mut CheckReport) {
     if !mirror.quotas.sync {
         return;
     }
+
     for (connected, more) in [(source, ""), (destination, ", truemirror can change them")] {
         let found = connected.quotas().await.map(|quotas| {
             let count = quotas?.len();
@@ -94,11 +98,12 @@ impl Kind {
         let found = match found {
             Ok(Some(found)) => format!("{side}: {found}"),
             Ok(None) => {
-                let [found, remedy] = self.none;
-                return report.warn(check, label, format!("{side}: {found}"), remedy);
+                let found = format!("{side}: {}", self.unsupported);
+                return report.warn(check, label, found, self.remedy);
             }
             Err(error) => return report.refused(check, label, side, error),
         };
+
         if side == Side::Destination {
             match connected.rights().await {
                 Ok(rights) if lacks(rights, self.right) => {
@@ -114,6 +119,7 @@ impl Kind {
                 Err(error) => return report.refused(check, label, side, error),
             }
         }
+
         report.ok(check, label, found);
     }
 }

@@ -103,20 +103,21 @@ pub(super) async fn connect(
     let probes = servers
         .iter()
         .map(|server| probe(server, &secured, endpoint.connection));
-    let tried = join_all(probes).await;
-    let any = tried.iter().any(Result::is_ok);
+    let outcomes = join_all(probes).await;
+    let is_any_reachable = outcomes.iter().any(Result::is_ok);
+
     let check = format!("{side} bootstrap server");
-    for (server, outcome) in servers.iter().zip(&tried) {
+    for (server, outcome) in servers.iter().zip(&outcomes) {
         match outcome {
             Ok(_) => report.ok(&check, label, server.to_string()),
             // One reachable bootstrap server is enough.
-            Err(error) if any => {
+            Err(error) if is_any_reachable => {
                 report.warn(&check, label, found_at(server, error), remedy(error));
             }
             Err(error) => report.fail(&check, label, found_at(server, error), remedy(error)),
         }
     }
-    if !any {
+    if !is_any_reachable {
         return None;
     }
 
@@ -128,13 +129,20 @@ pub(super) async fn connect(
             return None;
         }
     };
+
     let metadata = &connected.metadata;
-    let ids = servers.iter().zip(tried);
-    let ids = ids.filter_map(|(server, outcome)| Some((server, outcome.ok()??)));
-    for (server, found) in ids.filter(|(_, found)| metadata.cluster_id.as_ref() != Some(found)) {
-        let ours = metadata.cluster_id.as_deref().unwrap_or("none");
-        let found =
-            format!("{server} belongs to cluster {found}, the other servers to cluster {ours}");
+    for (server, outcome) in servers.iter().zip(outcomes) {
+        let Ok(Some(cluster_id)) = outcome else {
+            continue;
+        };
+        if metadata.cluster_id.as_ref() == Some(&cluster_id) {
+            continue;
+        }
+
+        let usual_id = metadata.cluster_id.as_deref().unwrap_or("none");
+        let found = format!(
+            "{server} belongs to cluster {cluster_id}, the other servers to cluster {usual_id}"
+        );
         report.fail(
             &check,
             label,
@@ -142,6 +150,7 @@ pub(super) async fn connect(
             "name only servers of one cluster in bootstrap_servers",
         );
     }
+
     every_broker(&connected, &check, label, report);
     versions(&connected, label, report);
     Some(connected)
@@ -162,18 +171,19 @@ async fn probe(
     secured: &Secured,
     connection: &config::Connection,
 ) -> Result<Option<Arc<str>>, ConnectError> {
-    let after = connection.connect_timeout;
+    let timeout = connection.connect_timeout;
     let tasks = TaskTracker::new();
     let options = ConnectionOptions {
         client_id: connection.client_id.as_str().into(),
         ..ConnectionOptions::default()
     };
-    let dialed = secured.dial(server, options, &tasks, after).await;
+
+    let dialed = secured.dial(server, options, &tasks, timeout).await;
     let outcome = match dialed {
         Ok(connection) => {
             // An error here comes again, with a row of its own, when the metadata of all topics is
             // read.
-            let id = cluster_id_of(&connection, after).await.ok().flatten();
+            let id = cluster_id_of(&connection, timeout).await.ok().flatten();
             connection.close();
             Ok(id)
         }
@@ -215,9 +225,10 @@ fn remedy(error: &ConnectError) -> &'static str {
 }
 
 fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
-    let all = connected.metadata.brokers.iter();
-    let all = all.map(|(id, node)| (id, format!("{id} at {}", node.address)));
-    let names: BTreeMap<_, _> = all.collect();
+    let brokers = connected.metadata.brokers.iter();
+    let brokers = brokers.map(|(id, node)| (id, format!("{id} at {}", node.address)));
+    let names: BTreeMap<_, _> = brokers.collect();
+
     for (id, error) in &connected.silent {
         let name = names.get(id).map_or("", |name| name);
         report.fail(
@@ -230,6 +241,7 @@ fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut Ch
             ),
         );
     }
+
     if connected.silent.is_empty() && !names.is_empty() {
         let names: Vec<&String> = names.values().collect();
         let found = format!("{0} of {0} reachable: {1}", names.len(), some(&names));
@@ -243,15 +255,16 @@ fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
         Side::Source => SOURCE_NEEDS,
         Side::Destination => DESTINATION_NEEDS,
     };
+
     let check = format!("{side} versions");
-    let mut complete = true;
+    let mut is_complete = true;
     for (id, connection) in &connected.brokers {
         for need in needs {
             let Err(error) = (need.version)(connection) else {
                 continue;
             };
             let found = format!("broker {id}: {error}");
-            complete = false;
+            is_complete = false;
             match need.without {
                 None => report.fail(
                     &check,
@@ -268,7 +281,8 @@ fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
             }
         }
     }
-    if complete && !connected.brokers.is_empty() {
+
+    if is_complete && !connected.brokers.is_empty() {
         let found = format!("all {} APIs are supported", needs.len());
         report.ok(&check, label, found);
     }

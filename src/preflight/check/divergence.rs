@@ -9,7 +9,7 @@ use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::may_create;
 
-use super::permissions::{CREATE, READ, WRITE, allowed, missing};
+use super::permissions::{CREATE, Operation, READ, WRITE, allowed, missing};
 use super::report::{CheckReport, some};
 use crate::survey::Pair;
 use crate::survey::topics::MirrorTopics;
@@ -18,67 +18,94 @@ const WHAT: &str = "on_divergence";
 
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
     let policy = &pair.mirror.policy;
-    let destination = pair.destination;
     // The rows of the destination say why no broker responds.
-    let Ok(connection) = destination.controller().await else {
+    let Ok(connection) = pair.destination.controller().await else {
         return;
     };
-    let label = pair.mirror.name.as_str();
-    let tools = &destination.tools;
+
     if policy.on_divergence == OnDivergence::Recreate {
-        let existing = planned
-            .keys()
-            .filter(|name| destination.metadata.topics.contains_key(*name));
-        let existing: Vec<_> = existing.cloned().collect();
-        let lacking = lacking(&connection, pair, &existing, false).await;
-        if !lacking.is_empty() {
-            let found = format!(
-                "Create is missing for {}: truemirror could not recreate a topic that differs",
-                some(&lacking)
-            );
-            let remedy = tools.grant_each(&["Create"], "--topic", &lacking);
-            report.fail(WHAT, label, found, remedy);
-        }
+        check_recreation(&connection, pair, planned, report).await;
     }
     if policy.on_divergence != OnDivergence::Fail && policy.rescue {
-        let names: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
-        let lacking = lacking(&connection, pair, &names, true).await;
-        let topics = planned
-            .keys()
-            .zip(&names)
-            .filter(|(_, name)| lacking.contains(name));
-        let prefixes: Vec<String> = topics.map(|(topic, _)| rescue_prefix(topic)).collect();
-        if !prefixes.is_empty() {
-            let found = format!(
-                "a right is missing for the rescue topics {}: a topic with records that only the \
-                 destination has would stay FAILED",
-                some(&prefixes)
-            );
-            let topics = prefixes
-                .iter()
-                .flat_map(|prefix| ["--topic", prefix.as_str()]);
-            let resources: Vec<&str> = topics.chain(PREFIXED).collect();
-            let remedy = tools.grant(&["Create", "Write", "Read"], &resources);
-            report.warn(WHAT, label, found, remedy);
-        }
+        check_rescue_topics(&connection, pair, planned, report).await;
     }
 }
 
-/// The topics that truemirror may not create, or, if it `uses` them, not write and read.
-async fn lacking(
+async fn check_recreation(
+    connection: &Connection,
+    pair: &Pair<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let destination = pair.destination;
+    let existing: Vec<_> = planned
+        .keys()
+        .filter(|name| destination.metadata.topics.contains_key(*name))
+        .cloned()
+        .collect();
+    let lacking = topics_without_rights(connection, pair, &existing, &[]).await;
+    if lacking.is_empty() {
+        return;
+    }
+
+    let found = format!(
+        "Create is missing for {}: truemirror could not recreate a topic that differs",
+        some(&lacking)
+    );
+    let remedy = destination
+        .tools
+        .grant_each(&["Create"], "--topic", &lacking);
+    report.fail(WHAT, &pair.mirror.name, found, remedy);
+}
+
+async fn check_rescue_topics(
+    connection: &Connection,
+    pair: &Pair<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let examples: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
+    let lacking = topics_without_rights(connection, pair, &examples, &[WRITE, READ]).await;
+    let prefixes: Vec<String> = planned
+        .keys()
+        .zip(&examples)
+        .filter(|(_, example)| lacking.contains(example))
+        .map(|(topic, _)| rescue_prefix(topic))
+        .collect();
+    if prefixes.is_empty() {
+        return;
+    }
+
+    let found = format!(
+        "a right is missing for the rescue topics {}: a topic with records that only the \
+         destination has would stay FAILED",
+        some(&prefixes)
+    );
+    let topics = prefixes
+        .iter()
+        .flat_map(|prefix| ["--topic", prefix.as_str()]);
+    let resources: Vec<&str> = topics.chain(PREFIXED).collect();
+    let remedy = pair
+        .destination
+        .tools
+        .grant(&["Create", "Write", "Read"], &resources);
+    report.warn(WHAT, &pair.mirror.name, found, remedy);
+}
+
+/// The topics that truemirror may not create, or on which it lacks one of `operations`.
+async fn topics_without_rights(
     connection: &Connection,
     pair: &Pair<'_>,
     topics: &[Arc<str>],
-    uses: bool,
+    operations: &[Operation],
 ) -> Vec<Arc<str>> {
     let timeout = pair.destination.timeout;
+    let rights = allowed(connection, topics, timeout).await;
+
     let mut lacking = Vec::new();
-    for (name, bits) in allowed(connection, topics, timeout)
-        .await
-        .unwrap_or_default()
-    {
+    for (name, bits) in rights.unwrap_or_default() {
         // Create on the cluster is enough, and the operations of a topic do not show it.
-        let lacks = (uses && !missing(bits, &[WRITE, READ]).is_empty())
+        let lacks = !missing(bits, operations).is_empty()
             || (!missing(bits, &[CREATE]).is_empty()
                 && may_create(connection, &name, timeout).await == Ok(false));
         if lacks {

@@ -21,11 +21,14 @@ pub(super) async fn check(
     if let Some(error) = costs.unreadable {
         report.warn("prefix", label, error.found, error.remedy);
     }
+
     for cost in &costs.topics {
-        let check = match cost.has_prefix {
-            true => "prefix",
-            false if cost.is_notable() => "holes",
-            false => continue,
+        let check = if cost.has_prefix {
+            "prefix"
+        } else if cost.is_notable() {
+            "holes"
+        } else {
+            continue;
         };
         let found = format!("{}: {}", cost.topic, cost.found);
         match &cost.refusal {
@@ -33,6 +36,7 @@ pub(super) async fn check(
             None => report.ok(check, label, found),
         }
     }
+
     if let Some(total) = costs.total {
         match total.faster {
             Some(advice) => report.warn("fill", label, total.found, advice),

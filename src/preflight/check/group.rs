@@ -35,6 +35,7 @@ pub(super) async fn group(
     let describe = |connection| describe_group(connection, &id, destination.timeout);
     let responses = destination.on_each_broker(describe).await;
     let command = || destination.tools.grant(&["Read"], &["--group", &id]);
+
     let mut last_error = None;
     for (broker, response) in responses {
         match response {
@@ -50,6 +51,7 @@ pub(super) async fn group(
             },
         }
     }
+
     match last_error {
         Some((broker, error)) => report.fail(
             GROUP,
@@ -77,11 +79,12 @@ fn check_described(
         let found = format!("{id}: Read is missing, no process can join the group");
         return report.fail(GROUP, SIDE, found, command);
     }
+
     let members = group.members.len();
-    let foreign = members > 0
+    let is_foreign = members > 0
         && (&*group.protocol_type != PROTOCOL_TYPE
             || !["", PROTOCOL].contains(&&*group.protocol_data));
-    if foreign {
+    if is_foreign {
         let found = format!(
             "{id} has {members} members of another program, with protocol {} {}",
             group.protocol_type, group.protocol_data
@@ -89,6 +92,7 @@ fn check_described(
         let remedy = "set group.id to a group that only truemirror uses";
         return report.fail(GROUP, SIDE, found, remedy);
     }
+
     report.ok(
         GROUP,
         SIDE,
@@ -101,12 +105,17 @@ fn check_described(
 /// other hosts reach themselves.
 fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
     const CHECK: &str = "listener.advertised";
-    let hosts: BTreeSet<&str> = group.members.iter().map(|one| &*one.client_host).collect();
+    let hosts: BTreeSet<&str> = group
+        .members
+        .iter()
+        .map(|member| &*member.client_host)
+        .collect();
     let advertised = group.members.iter().filter_map(loopback_of);
     let advertised: Vec<String> = advertised.collect();
     if hosts.len() < 2 || advertised.is_empty() {
         return;
     }
+
     let found = format!(
         "truemirror runs on {} hosts, but other hosts cannot reach the loopback address that \
          these processes advertise: {}",
@@ -136,15 +145,17 @@ pub(super) fn session(
 ) {
     const MIN: &str = "group.min.session.timeout.ms";
     const MAX: &str = "group.max.session.timeout.ms";
-    let wanted = group.session_timeout;
+    let configured = group.session_timeout;
     let limit = |key: &str| {
         let value = configs.get(key)?.value.as_deref()?;
         value.parse().ok().map(Duration::from_millis)
     };
+
     let min = limit(MIN);
     let max = limit(MAX);
-    let below = min.is_some_and(|min| wanted < min);
-    let above = max.is_some_and(|max| wanted > max);
+    let is_too_short = min.is_some_and(|min| configured < min);
+    let is_too_long = max.is_some_and(|max| configured > max);
+
     let shown = |limit: Option<Duration>| {
         limit.map_or_else(
             || "unknown".to_owned(),
@@ -153,12 +164,13 @@ pub(super) fn session(
     };
     let range = format!(
         "{}; broker {broker} allows {} to {}",
-        format_duration(wanted),
+        format_duration(configured),
         shown(min),
         shown(max)
     );
-    if below || above {
-        let key = if below { MIN } else { MAX };
+
+    if is_too_short || is_too_long {
+        let key = if is_too_short { MIN } else { MAX };
         report.fail(
             SESSION,
             SIDE,

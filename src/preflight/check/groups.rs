@@ -28,44 +28,51 @@ const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let source = pair.source;
-    let destination = pair.destination;
-    let label = mirror.name.as_str();
-    if !mirror.groups.sync {
+    let label = pair.mirror.name.as_str();
+    if !pair.mirror.groups.sync {
         return report.ok(CHECK, label, "not synced: mirror.groups.sync = false");
     }
-    let listed = source.on_each_broker(|connection| list_groups(connection, source.timeout));
+
+    let groups = matching_groups(pair, report).await;
+    check_visible(pair, &groups, report).await;
+    if !groups.is_empty() {
+        check_commit_right(label, &groups, pair.destination, report).await;
+    }
+
+    if let Err(error) = configs(pair, report).await {
+        let remedy = "check again; if the error remains, look at the broker's log";
+        report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
+    }
+}
+
+/// The sorted groups of the source that the mirror selects. A broker that does not list its groups
+/// gets a row.
+async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<str>> {
+    let source = pair.source;
+    let responses = source.on_each_broker(|connection| list_groups(connection, source.timeout));
+
     let mut groups: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, response) in listed.await {
+    for (broker, response) in responses.await {
         match response {
-            Ok(listed) => groups.extend(
-                listed
-                    .into_iter()
-                    .filter(|one| {
-                        group_kind(&one.protocol_type, &one.group_type) != GroupKind::Other
-                    })
-                    .map(|one| Arc::from(one.group_id.as_str()))
-                    .filter(|group| mirror.groups.filter.matches(group)),
-            ),
+            Ok(listed) => {
+                for group in listed {
+                    let kind = group_kind(&group.protocol_type, &group.group_type);
+                    let id = group.group_id.as_str();
+                    if kind != GroupKind::Other && pair.mirror.groups.filter.matches(id) {
+                        groups.insert(id.into());
+                    }
+                }
+            }
             // Usually temporary: a coordinator moves or loads.
             Err(error) => report.warn(
                 CHECK,
-                label,
+                &pair.mirror.name,
                 format!("source broker {broker}: {}", chain(&error)),
                 "check again; if the error remains, look at the source broker's log",
             ),
         }
     }
-    let groups: Vec<Arc<str>> = groups.into_iter().collect();
-    check_visible(pair, &groups, report).await;
-    if !groups.is_empty() {
-        check_commit_right(label, &groups, destination, report).await;
-    }
-    if let Err(error) = configs(pair, report).await {
-        let remedy = "check again; if the error remains, look at the broker's log";
-        report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
-    }
+    groups.into_iter().collect()
 }
 
 /// Checks the rights for the configs of groups. They are optional: records and offsets are copied
@@ -75,9 +82,15 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     let source = pair.source;
     let destination = pair.destination;
     let label = mirror.name.as_str();
-    let wanted = |group: &str| mirror.groups.filter.matches(group);
-    let found = find_group_configs(&source.cluster, wanted, std::iter::empty(), source.timeout);
-    let found = found.await?.unwrap_or_default();
+    let is_selected = |group: &str| mirror.groups.filter.matches(group);
+    let at_source = find_group_configs(
+        &source.cluster,
+        is_selected,
+        std::iter::empty(),
+        source.timeout,
+    );
+    let at_source = at_source.await?.unwrap_or_default();
+
     let mut warn = |connected: &Connected, operations: &[&str], groups: &[Arc<str>]| {
         let found = format!(
             "{} is missing at the {} for {}: truemirror does not copy their configs",
@@ -88,27 +101,22 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
         let remedy = connected.tools.grant_each(operations, "--group", groups);
         report.warn(CONFIGS, label, found, remedy);
     };
-    let is_denied = |refusal: &Refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED;
-    let named = |configs: &GroupConfigs, fits: &dyn Fn(&Result<Values, Refusal>) -> bool| {
-        let fitting = configs.iter().filter(|(_, values)| fits(values));
-        fitting
-            .map(|(group, _)| Arc::clone(group))
-            .take(CHECKED_GROUPS)
-            .collect::<Vec<_>>()
-    };
-    let hidden = named(&found, &|values| values.as_ref().is_err_and(is_denied));
+
+    let hidden = groups_with(&at_source, is_denied);
     if !hidden.is_empty() {
         warn(source, &["DescribeConfigs"], &hidden);
     }
-    let groups = named(&found, &|values| {
+
+    let groups = groups_with(&at_source, |values| {
         values.as_ref().is_ok_and(|values| !values.is_empty())
     });
     if groups.is_empty() {
         return Ok(());
     }
+
     let cluster = &destination.cluster;
     let timeout = destination.timeout;
-    let Some(here) = read_group_configs(cluster, &groups, timeout).await? else {
+    let Some(at_destination) = read_group_configs(cluster, &groups, timeout).await? else {
         let found = format!(
             "the destination is older than Kafka 4.0: {} lose their configs",
             some(&groups)
@@ -116,10 +124,12 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
         report.warn(CONFIGS, label, found, "upgrade the destination");
         return Ok(());
     };
-    let mut lacking = named(&here, &|values| values.as_ref().is_err_and(is_denied));
+
+    let mut lacking = groups_with(&at_destination, is_denied);
     lacking.extend(denied_to_alter(cluster, &groups, timeout).await?);
     lacking.sort_unstable();
     lacking.dedup();
+
     if lacking.is_empty() {
         report.ok(
             CONFIGS,
@@ -132,6 +142,25 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     Ok(())
 }
 
+/// The first groups whose configs fit.
+fn groups_with(
+    configs: &GroupConfigs,
+    fits: impl Fn(&Result<Values, Refusal>) -> bool,
+) -> Vec<Arc<str>> {
+    configs
+        .iter()
+        .filter(|(_, values)| fits(values))
+        .map(|(group, _)| Arc::clone(group))
+        .take(CHECKED_GROUPS)
+        .collect()
+}
+
+fn is_denied(values: &Result<Values, Refusal>) -> bool {
+    values
+        .as_ref()
+        .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
+}
+
 /// Brokers silently leave out groups without Describe.
 async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckReport) {
     let label = pair.mirror.name.as_str();
@@ -140,10 +169,12 @@ async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckR
         let found = format!("{} groups match: {}", groups.len(), some(groups));
         return report.ok(CHECK, label, found);
     }
+
     let scopes = Scope::of_all(&pair.mirror.groups.filter.include);
     if sees_all(source, &scopes).await {
         return report.ok(CHECK, label, "no group matches");
     }
+
     let mut rights = Rights::default();
     rights.add(Kind::Group, &scopes, &[DESCRIBE]);
     report.warn(
@@ -160,9 +191,11 @@ async fn sees_all(source: &Connected, scopes: &[Scope]) -> bool {
     if rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty()) {
         return true;
     }
+
     let Ok(connection) = source.any().await else {
         return false;
     };
+
     let names: Vec<Arc<str>> = scopes.iter().map(|scope| scope.example().into()).collect();
     let described = describe_groups(&connection, &names, source.timeout).await;
     described.is_ok_and(|groups| {
@@ -181,6 +214,7 @@ async fn check_commit_right(
     const CHECK: &str = "group permissions";
     let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(groups);
     let describe = |connection| describe_groups(connection, some_groups, destination.timeout);
+
     let mut lacking: BTreeSet<Arc<str>> = BTreeSet::new();
     for (broker, response) in destination.on_each_broker(describe).await {
         let response = match response {
@@ -201,6 +235,7 @@ async fn check_commit_right(
             });
         lacking.extend(lacks.map(|group| Arc::from(group.group_id.as_str())));
     }
+
     if lacking.is_empty() {
         return report.ok(
             CHECK,
@@ -208,6 +243,7 @@ async fn check_commit_right(
             format!("Read for {} groups", some_groups.len()),
         );
     }
+
     let lacking: Vec<Arc<str>> = lacking.into_iter().collect();
     report.fail(
         CHECK,

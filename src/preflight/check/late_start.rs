@@ -5,6 +5,7 @@ use std::sync::Arc;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::desired::tombstones_kept;
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::late_start::first_offsets;
@@ -19,24 +20,31 @@ use crate::survey::topics::configs;
 pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckReport) {
     let source = pair.source;
     let label = pair.mirror.name.as_str();
-    let there = Arc::clone(&source.metadata);
-    let here = Arc::clone(&pair.destination.metadata);
+    let source_metadata = Arc::clone(&source.metadata);
+    let destination_metadata = Arc::clone(&pair.destination.metadata);
     let selected = pair
         .selected()
         .into_iter()
         .map(|(name, _)| Arc::clone(name));
     let names: Vec<_> = selected
-        .filter(|name| !here.topics.contains_key(name))
+        .filter(|name| !destination_metadata.topics.contains_key(name))
         .collect();
     if start == Start::Earliest || names.is_empty() {
         return;
     }
-    let planned = first_offsets(&source.cluster, &there, &names, start).await;
-    let starts = topic_ends(&source.cluster, &there, &names, OffsetKind::LogStart).await;
-    let both = planned
+
+    let planned = first_offsets(&source.cluster, &source_metadata, &names, start).await;
+    let starts = topic_ends(
+        &source.cluster,
+        &source_metadata,
+        &names,
+        OffsetKind::LogStart,
+    )
+    .await;
+    let by_topic = planned
         .iter()
         .filter_map(|(name, offsets)| Some(offsets.values().zip(starts.get(name)?.values())));
-    let left_out = both
+    let left_out = by_topic
         .flatten()
         .map(|(first, start)| first.saturating_sub(*start).max(0))
         .fold(0, i64::saturating_add);
@@ -48,11 +56,12 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
             some(&names)
         ),
     );
+
     let mut compacted = configs(source, &names).await;
-    compacted.retain(|_, found| {
-        found
+    compacted.retain(|_, described| {
+        described
             .as_ref()
-            .is_ok_and(|all| tombstones_kept(&effective(all)).is_some())
+            .is_ok_and(|configs| tombstones_kept(&effective(configs)).is_some())
     });
     if !compacted.is_empty() {
         let found = format!(
@@ -66,18 +75,20 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
             "give these topics a mirror without mirror.topics.start",
         );
     }
+
     let states = pair.states.clone();
+    let first_offset = move |name: &TopicPartition| match planned.get(&name.topic) {
+        Some(offsets) => offsets.get(&name.partition).copied().unwrap_or(0),
+        None => {
+            let topic_ids = BySide {
+                source: source_metadata.topic_id(&name.topic),
+                destination: destination_metadata.topic_id(&name.topic),
+            };
+            states.first_offset(name, topic_ids)
+        }
+    };
     source
         .cluster
         .view()
-        .set_first_offsets(Box::new(move |name| match planned.get(&name.topic) {
-            Some(offsets) => offsets.get(&name.partition).copied().unwrap_or(0),
-            None => states.first_offset(
-                name,
-                BySide {
-                    source: there.topic_id(&name.topic),
-                    destination: here.topic_id(&name.topic),
-                },
-            ),
-        }));
+        .set_first_offsets(Box::new(first_offset));
 }

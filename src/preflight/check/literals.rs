@@ -21,6 +21,7 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         side: "all",
         report,
     };
+
     rows.text(
         "destination",
         "client_id",
@@ -35,6 +36,7 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
             rows.secret("destination.takeover.sasl", "password", &login.password);
         }
     }
+
     rows.server_tls("listener.tls", listener.tls.as_ref());
     rows.path(
         "listener.sasl",
@@ -45,6 +47,7 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
     if let Some(token) = &config.http.token {
         rows.secret("http", "token", token);
     }
+
     rows.text("group", "id", &group.id);
     rows.text(
         "group",
@@ -52,6 +55,7 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         group.member_id.as_deref().unwrap_or_default(),
     );
     rows.security("peers.security", &config.peers);
+
     for mirror in &config.mirrors {
         let source = &mirror.source;
         rows.side = &mirror.name;
@@ -134,65 +138,73 @@ impl Rows<'_> {
                 self.identity(table, identity);
             }
         }
-        let sasl = security.sasl.as_ref();
-        if let Some(Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login)) = sasl
-        {
-            self.text(table, "username", &login.username);
-            self.secret(table, "password", &login.password);
-        }
-        if let Some(Sasl::Kerberos(login)) = sasl {
-            self.text(table, "username", &login.principal);
-            self.path(table, "kerberos_keytab_file", Some(&login.keytab.file));
-        }
-        let Some(Sasl::OauthBearer(oauth)) = sasl else {
-            return;
-        };
-        for (_, value) in &oauth.extensions {
-            self.text(table, "oauth_extensions", value);
-        }
-        if let TokenOrigin::Endpoint(client) = &oauth.token {
-            self.text(table, "oauth_token_url", &client.token_url);
-            self.text(table, "oauth_client_id", &client.client_id);
-            self.secret(table, "oauth_client_secret", &client.client_secret);
-            // One row covers the scope and the audience.
-            let requested: String = client.fields().map(|(_, value)| value).collect();
-            self.text(table, "oauth_scope", &requested);
-            self.location(table, "oauth_ca_file", client.ca_file.as_ref());
-        }
-        if let TokenOrigin::File(path) = &oauth.token {
-            self.path(table, "oauth_token_file", Some(path));
-        }
-        if let TokenOrigin::Cloud(CloudProvider::Aws(login)) = &oauth.token {
-            for (key, value) in [
-                ("aws_profile", &login.profile),
-                ("aws_role_arn", &login.role_arn),
-            ] {
-                self.text(table, key, value.as_deref().unwrap_or_default());
+
+        match &security.sasl {
+            Some(Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login)) => {
+                self.text(table, "username", &login.username);
+                self.secret(table, "password", &login.password);
             }
-        }
-        // A shell replaces the variables behind its -c.
-        if let TokenOrigin::Command(words) = &oauth.token {
-            let before_script = words.iter().take_while(|word| *word != "-c");
-            for word in before_script {
-                self.text(table, "oauth_token_command", word);
+            Some(Sasl::Kerberos(login)) => {
+                self.text(table, "username", &login.principal);
+                self.path(table, "kerberos_keytab_file", Some(&login.keytab.file));
             }
+            Some(Sasl::OauthBearer(oauth)) => {
+                for (_, value) in &oauth.extensions {
+                    self.text(table, "oauth_extensions", value);
+                }
+                self.token(table, &oauth.token);
+            }
+            _ => {}
+        }
+    }
+
+    fn token(&mut self, table: &str, origin: &TokenOrigin) {
+        match origin {
+            TokenOrigin::Endpoint(client) => {
+                self.text(table, "oauth_token_url", &client.token_url);
+                self.text(table, "oauth_client_id", &client.client_id);
+                self.secret(table, "oauth_client_secret", &client.client_secret);
+                // One row covers the scope and the audience.
+                let requested: String = client.fields().map(|(_, value)| value).collect();
+                self.text(table, "oauth_scope", &requested);
+                self.location(table, "oauth_ca_file", client.ca_file.as_ref());
+            }
+            TokenOrigin::File(path) => self.path(table, "oauth_token_file", Some(path)),
+            TokenOrigin::Cloud(CloudProvider::Aws(login)) => {
+                for (key, value) in [
+                    ("aws_profile", &login.profile),
+                    ("aws_role_arn", &login.role_arn),
+                ] {
+                    self.text(table, key, value.as_deref().unwrap_or_default());
+                }
+            }
+            // A shell replaces the variables behind its -c.
+            TokenOrigin::Command(words) => {
+                for word in words.iter().take_while(|word| *word != "-c") {
+                    self.text(table, "oauth_token_command", word);
+                }
+            }
+            _ => {}
         }
     }
 
     fn commas(&mut self, mirror: &Mirror) {
         let topics = &mirror.topics;
         let groups = &mirror.groups.filter;
-        for (key, patterns) in [
+        let lists = [
             ("topics.include", &topics.filter.include),
             ("topics.exclude", &topics.filter.exclude),
             ("topics.config_exclude", &topics.config_exclude),
             ("groups.include", &groups.include),
             ("groups.exclude", &groups.exclude),
-        ] {
+        ];
+
+        for (key, patterns) in lists {
             for text in patterns.texts() {
                 if split_list(text).nth(1).is_none() {
                     continue;
                 }
+
                 let entries = split_list(text).filter(|entry| !entry.is_empty());
                 let entries: Vec<&str> = entries.collect();
                 self.report.warn(

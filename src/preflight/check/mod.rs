@@ -66,18 +66,18 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
     literals::check(config, &mut report);
     ports::check(config, &mut report);
-    let mut reached = Box::pin(check_clusters(config, true, &mut report)).await;
-    if let Some(other) = sites.other.as_ref().filter(|_| reached.len() > 1) {
-        reached.extend(Box::pin(check_clusters(other, false, &mut report)).await);
+
+    let mut reached = Box::pin(check_clusters(config, Site::Own, &mut report)).await;
+    // A pair has two clusters. If one of them is silent, the other site would repeat its rows.
+    if reached.len() > 1
+        && let Some(other) = &sites.other
+    {
+        reached.extend(Box::pin(check_clusters(other, Site::Other, &mut report)).await);
     }
+
     let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
-    let scripts = grants::lacking(
-        config,
-        &GrantOptions::new(flags, sites.other.as_ref()),
-        &reached,
-        has_findings,
-    )
-    .await;
+    let options = GrantOptions::new(flags, sites.other.as_ref());
+    let scripts = grants::lacking(config, &options, &reached, has_findings).await;
     if sites.other.is_some() && !scripts.is_empty() && !report.failed() {
         report.warn(
             "rights",
@@ -86,6 +86,7 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
             "paste the commands below",
         );
     }
+
     for (_, connected) in &reached {
         connected.cluster.close().await;
     }
@@ -100,31 +101,30 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     }
 }
 
-/// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site
-/// itself reaches its controllers.
+/// The site whose configuration is checked. Only a host of the site itself reaches its controllers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Site {
+    Own,
+    Other,
+}
+
+/// Checks the clusters of one site, and returns the clusters that respond.
 async fn check_clusters<'c>(
     config: &'c Config,
-    is_own: bool,
-    all: &mut CheckReport,
+    site: Site,
+    whole_report: &mut CheckReport,
 ) -> Vec<(Endpoint<'c>, Connected)> {
     let mut report = CheckReport::default();
     let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
-    let mut states = ReadModel::default();
-    if let Some(destination) = &destination {
-        broker_configs(config, destination, &mut report).await;
-        state::topic(&config.state, destination, &mut report).await;
-        state::markers(destination, &mut report).await;
-        group::group(&config.group, destination, &mut report).await;
-        // The rows about the state topic say why it cannot be read.
-        let read = survey::state::read(&config.state, destination).await;
-        states = read.unwrap_or_default();
-        if is_own {
-            takeover::check(&config.destination, destination, &mut report).await;
-        }
-    }
-    // If two mirrors begin with the same topic, the first name gets it.
+    let states = match &destination {
+        Some(destination) => check_destination(config, site, destination, &mut report).await,
+        None => ReadModel::default(),
+    };
+
+    // If two mirrors begin with the same topic, the first name gets it. So the mirrors are checked
+    // in the order of their names, while their rows keep the order of the file.
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
-    mirrors.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
+    mirrors.sort_by_key(|&(_, mirror)| &mirror.name);
     let mut taken = BTreeMap::new();
     let mut rows = BTreeMap::new();
     let mut reached = Vec::new();
@@ -142,18 +142,38 @@ async fn check_clusters<'c>(
     }
     report.rows.extend(rows.into_values().flatten());
     memory::check(config, &partitions, &mut report);
+
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
     if let Some(name) = &config.destination.name {
-        for row in report
-            .rows
-            .iter_mut()
-            .filter(|row| row.side == "destination")
-        {
-            row.side.clone_from(name);
+        for row in &mut report.rows {
+            if row.side == "destination" {
+                row.side.clone_from(name);
+            }
         }
     }
-    all.rows.append(&mut report.rows);
+    whole_report.rows.append(&mut report.rows);
     reached
+}
+
+/// Checks what all mirrors need of the destination, and returns the content of its state topic.
+async fn check_destination(
+    config: &Config,
+    site: Site,
+    destination: &Connected,
+    report: &mut CheckReport,
+) -> ReadModel {
+    broker_configs(config, destination, report).await;
+    state::topic(&config.state, destination, report).await;
+    state::markers(destination, report).await;
+    group::group(&config.group, destination, report).await;
+
+    // The rows about the state topic say why it cannot be read.
+    let states = survey::state::read(&config.state, destination).await;
+
+    if site == Site::Own {
+        takeover::check(&config.destination, destination, report).await;
+    }
+    states.unwrap_or_default()
 }
 
 /// A mirror whose source responds.
@@ -173,15 +193,12 @@ async fn check_mirror(
     report: &mut CheckReport,
 ) -> Option<CheckedMirror> {
     let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
-    identity(
-        mirror,
-        &source,
-        there.map(|(connected, _)| connected),
-        report,
-    );
+    let destination = there.map(|(destination, _)| destination);
+    check_cluster_id(mirror, &source, destination, report);
     if let Some(need) = survey::distance::measure(config, mirror, &source).await {
         report.warn("distance", &mirror.name, need.found, need.remedy);
     }
+
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
     if let Some((destination, states)) = there {
         let upstream = survey::state::of_source(&config.state, &source).await;
@@ -194,32 +211,45 @@ async fn check_mirror(
             upstream: &upstream,
         };
         selector = pair.selector();
-        Box::pin(late_start::check(&pair, mirror.topics.start, report)).await;
-        let pairing = Box::pin(survey::topics::pairing(&pair)).await.map(Arc::new);
-        let planned = plan_topics(&pair, pairing.as_deref(), taken).await;
-        topics::check(&pair, &planned, report).await;
-        old_copies::check(config, &pair, report);
-        for row in plan::unselected::rows(&pair) {
-            let found = format!("{}: {}", row.name, row.remark);
-            report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
-        }
-        groups::check(&pair, report).await;
-        acls_and_quotas::acls(&pair, report).await;
-        acls_and_quotas::quotas(&pair, report).await;
-        read_only::check(&pair, report).await;
-        write_fence::check(&pair, &planned, report).await;
-        divergence::check(&pair, &planned, report).await;
-        Box::pin(readiness::check(config, &pair, pairing, report)).await;
-        if plan::identity(&pair).is_none() {
-            let existing = plan::existing::plan(&pair, &planned).await;
-            existing_topics(existing.rows, report);
-            transactions::check(&pair, &survey::topics::to_be_copied(&planned), report).await;
-            fill::check(&pair, &planned, &existing.restarts.deleted, report).await;
-        }
+        check_copy(&pair, taken, report).await;
     }
 
     let partitions = memory::partitions(&selector, &source);
     Some(CheckedMirror { source, partitions })
+}
+
+/// The checks of a mirror that need both of its clusters.
+async fn check_copy(
+    pair: &Pair<'_>,
+    taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+    report: &mut CheckReport,
+) {
+    Box::pin(late_start::check(pair, pair.mirror.topics.start, report)).await;
+    let pairing = Box::pin(survey::topics::pairing(pair)).await.map(Arc::new);
+    let planned = plan_topics(pair, pairing.as_deref(), taken).await;
+
+    topics::check(pair, &planned, report).await;
+    old_copies::check(pair.config, pair, report);
+    for row in plan::unselected::rows(pair) {
+        let found = format!("{}: {}", row.name, row.remark);
+        report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
+    }
+
+    groups::check(pair, report).await;
+    acls_and_quotas::acls(pair, report).await;
+    acls_and_quotas::quotas(pair, report).await;
+    read_only::check(pair, report).await;
+    write_fence::check(pair, &planned, report).await;
+    divergence::check(pair, &planned, report).await;
+    Box::pin(readiness::check(pair.config, pair, pairing, report)).await;
+
+    // With the wrong source, the mirror copies nothing, so its logs need no look.
+    if plan::wrong_source_row(pair).is_none() {
+        let existing = plan::existing::plan(pair, &planned).await;
+        existing_topics(existing.rows, report);
+        transactions::check(pair, &survey::topics::to_be_copied(&planned), report).await;
+        fill::check(pair, &planned, &existing.restarts.deleted, report).await;
+    }
 }
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.
@@ -254,7 +284,7 @@ fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
 const SEE_FOUND: &str = "follow the text under found";
 
 /// Checks that the source is the configured cluster, and not the destination.
-fn identity(
+fn check_cluster_id(
     mirror: &Mirror,
     source: &Connected,
     destination: Option<&Connected>,
@@ -262,7 +292,7 @@ fn identity(
 ) {
     const CHECK: &str = "cluster id";
     let id_of = |connected: &Connected| connected.metadata.cluster_id.clone();
-    let Some(found) = id_of(source) else {
+    let Some(source_id) = id_of(source) else {
         return report.warn(
             CHECK,
             &mirror.name,
@@ -270,22 +300,27 @@ fn identity(
             "nothing; truemirror cannot notice if the address leads to another cluster",
         );
     };
-    if destination.and_then(id_of).is_some_and(|id| id == found) {
+
+    if destination
+        .and_then(id_of)
+        .is_some_and(|id| id == source_id)
+    {
         return report.fail(
             CHECK,
             &mirror.name,
-            format!("source and destination are the same cluster, {found}"),
+            format!("source and destination are the same cluster, {source_id}"),
             "correct bootstrap_servers of the source or of the destination",
         );
     }
+
     match &mirror.source.cluster_id {
-        Some(wanted) if **wanted != *found => report.fail(
+        Some(configured) if **configured != *source_id => report.fail(
             CHECK,
             &mirror.name,
-            format!("source is {found}, mirror.source.cluster_id is {wanted}"),
+            format!("source is {source_id}, mirror.source.cluster_id is {configured}"),
             "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
         ),
-        _ => report.ok(CHECK, &mirror.name, &*found),
+        _ => report.ok(CHECK, &mirror.name, &*source_id),
     }
 }
 
@@ -296,6 +331,7 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
     let Some((broker, connection)) = destination.brokers.first() else {
         return;
     };
+
     let timeout = destination.timeout;
     match describe_broker_configs(connection, *broker, timeout).await {
         Ok(configs) => {

@@ -16,6 +16,7 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         Ok(found) => report.ok(check, SIDE, found),
         Err(found) => report.fail(check, SIDE, found, remedy),
     };
+
     for (check, tls) in [
         ("listener.tls", &config.listener.tls),
         ("http.tls", &config.http.tls),
@@ -27,12 +28,14 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
                       not start before";
         row(check, file.map_err(|error| error.to_string()), remedy);
     }
+
     if let Some(path) = &config.listener.users_file {
         let users = Users::load(path).map_err(|error| chain(&error).to_string());
         let count = users.map(|users| format!("{} users", users.count()));
         let remedy = "correct the file; truemirror user NAME --role ROLE creates an entry";
         row("listener.sasl.users_file", count, remedy);
     }
+
     if let Some(source) = &config.http.token {
         let token = read_secret(source).map_err(|error| chain(&error).to_string());
         let remedy = "write a token to the file, such as the output of: openssl rand -hex 32";

@@ -28,6 +28,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     if mirror.read_only != ReadOnlyPolicy::Acl {
         return;
     }
+
     let rules = match destination.acls().await {
         Ok(Some(rules)) => rules,
         Ok(None) => {
@@ -42,6 +43,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         }
         Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
     };
+
     match destination.rights().await {
         Ok(rights) if lacks(rights, ALTER) => report.fail(
             CHECK,
@@ -52,6 +54,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         Ok(_) => {}
         Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
     }
+
     if may_be_super_user(pair, report).await {
         warn_of_lockout(pair, &rules, report);
     }
@@ -62,6 +65,7 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
     let mirror = pair.mirror;
     let destination = pair.destination;
     let group = probe_group(rand::random());
+
     for (broker, connection) in &destination.brokers {
         match no_super_user(connection, &group, destination.timeout).await {
             Ok(None) => {}
@@ -80,6 +84,7 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
             }
         }
     }
+
     report.ok(
         CHECK,
         &mirror.name,
@@ -97,18 +102,19 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
         .iter()
         .filter(|rule| topic_of(rule).is_none())
         .collect();
-    let without: Vec<&Arc<str>> = pair
+    let without_acls: Vec<&Arc<str>> = pair
         .selected()
         .into_iter()
         .map(|(name, _)| name)
         .filter(|name| !rules.iter().any(|rule| rule.is_about_topic(name)))
         .collect();
-    if let Some(first) = without.first() {
+
+    if let Some(first) = without_acls.first() {
         let found = format!(
             "topics without ACLs at the destination: {}. With \
              allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks out their \
              readers",
-            some(&without)
+            some(&without_acls)
         );
         let remedy = format!(
             "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} \

@@ -11,12 +11,12 @@ use truemirror_config::Config;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::{Depth, Inspector, Process, Severity};
+use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
 
-use super::report::CheckReport;
+use super::report::{CheckReport, Verdict};
 use crate::survey::Pair;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(
     config: &Config,
@@ -27,6 +27,7 @@ pub(super) async fn check(
     let mirror = pair.mirror;
     let is_one_file = config.other_site.is_some();
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
+
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
             None => report.ok("pair", &mirror.name, pairing.status().summary),
@@ -37,6 +38,7 @@ pub(super) async fn check(
             Some((found, remedy)) => report.warn("pair", &mirror.name, found, remedy),
         }
     }
+
     let inspector = Inspector::new(
         config,
         mirror,
@@ -44,38 +46,21 @@ pub(super) async fn check(
         (pair.states, pair.upstream),
         pairing,
     );
-    // With one file, the other direction gets its own rows.
-    for verdict in inspector
-        .inspect(Depth::Findings, PATIENCE)
-        .await
-        .into_iter()
-        .filter(|one| one.is_local || !is_one_file)
-    {
+    let verdicts = inspector.inspect(Depth::Findings, TIMEOUT).await;
+
+    for verdict in verdicts {
+        // With one file, the other direction gets its own rows.
+        if is_one_file && !verdict.is_local {
+            continue;
+        }
+
         for finding in verdict.findings {
-            let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
-            let row = match finding.severity {
-                Severity::Obstacle | Severity::Task if is(&[Code::PairBroken]) => continue,
-                // An operator checks before the start of a process.
-                _ if is(&[Code::NotCopied])
-                    || (is(&[Code::NoProcess]) && (is_new || mirror.pair.is_none())) =>
-                {
-                    continue;
-                }
-                _ if is(&[Code::OtherSourceCluster, Code::PrefixChanged]) => CheckReport::fail,
-                Severity::Obstacle
-                    if mirror.pair.is_some()
-                        && is(&[
-                            Code::Undecided,
-                            Code::Conflict,
-                            Code::RightsMissing,
-                            Code::PathBroken,
-                        ]) =>
-                {
-                    CheckReport::fail
-                }
-                _ => CheckReport::warn,
+            let add_row = match row_result(&finding, mirror.pair.is_some(), is_new) {
+                Some(Verdict::Fail) => CheckReport::fail,
+                Some(Verdict::Warn | Verdict::Ok) => CheckReport::warn,
+                None => continue,
             };
-            row(
+            add_row(
                 report,
                 "readiness",
                 &verdict.mirror,
@@ -83,29 +68,65 @@ pub(super) async fn check(
                 finding.remedy,
             );
         }
-        let processes = verdict
-            .processes
-            .filter(|all| all.len() > 1 && verdict.is_local)
-            .unwrap_or_default();
-        let open = join_all(processes.iter().map(async |one| {
-            matches!(
-                timeout(PATIENCE, TcpStream::connect(&one.listener)).await,
-                Ok(Ok(_))
-            )
-        }))
-        .await;
-        // A host outside the site reaches no listener.
-        for (Process { id, listener, .. }, _) in processes
-            .iter()
-            .zip(&open)
-            .filter(|(_, is_open)| !**is_open && open.contains(&true))
-        {
+
+        let processes = verdict.processes.unwrap_or_default();
+        if verdict.is_local && processes.len() > 1 {
+            check_listeners(&verdict.mirror, &processes, report).await;
+        }
+    }
+}
+
+/// The result of the row for a finding; `None` if it gets no row. A mirror `is_new` if the state
+/// topic does not know it yet.
+fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict> {
+    let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
+
+    // The row "pair" has this fault.
+    let is_grave = matches!(finding.severity, Severity::Obstacle | Severity::Task);
+    if is_grave && is(&[Code::PairBroken]) {
+        return None;
+    }
+    // An operator checks before the start of a process.
+    if is(&[Code::NotCopied]) || (is(&[Code::NoProcess]) && (is_new || !is_pair)) {
+        return None;
+    }
+
+    let blocks_pair = is_pair
+        && finding.severity == Severity::Obstacle
+        && is(&[
+            Code::Undecided,
+            Code::Conflict,
+            Code::RightsMissing,
+            Code::PathBroken,
+        ]);
+    if blocks_pair || is(&[Code::OtherSourceCluster, Code::PrefixChanged]) {
+        Some(Verdict::Fail)
+    } else {
+        Some(Verdict::Warn)
+    }
+}
+
+/// Warns of each process whose listener this host does not reach.
+async fn check_listeners(mirror: &str, processes: &[Process], report: &mut CheckReport) {
+    let reached = join_all(processes.iter().map(is_reachable)).await;
+    // A host outside the site reaches no listener.
+    if !reached.contains(&true) {
+        return;
+    }
+
+    for (Process { id, listener, .. }, is_reached) in processes.iter().zip(reached) {
+        if !is_reached {
             report.warn(
                 "listener",
-                &verdict.mirror,
+                mirror,
                 format!("this host cannot reach process {id} at {listener}"),
                 "open this port between all hosts of truemirror",
             );
         }
     }
+}
+
+async fn is_reachable(process: &Process) -> bool {
+    let connected = timeout(TIMEOUT, TcpStream::connect(&process.listener)).await;
+    matches!(connected, Ok(Ok(_)))
 }

@@ -52,6 +52,7 @@ pub(super) async fn topic(
             SEE_LOG,
         ),
     }
+
     match destination.metadata.topics.get(&name) {
         Some(topic) if topic.error.is_none() => {
             existing(state, topic.partitions.len(), destination, report).await
@@ -75,6 +76,7 @@ pub(super) async fn topic(
             Err(error) => return report.fail(TOPIC, SIDE, error.found, error.remedy),
         },
     }
+
     permissions(&name, destination, report).await;
 }
 
@@ -106,27 +108,30 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     let Some((_, connection)) = destination.brokers.first() else {
         return;
     };
+
     let names = [Arc::clone(name)];
     let allowed = match allowed(connection, &names, destination.timeout).await {
         Ok(allowed) => allowed,
         Err(error) => return report.fail(PERMISSIONS, SIDE, chain(&error).to_string(), SEE_LOG),
     };
+
     // Brokers leave out topics without Describe.
     let bits = allowed.get(name).copied().unwrap_or_default();
     let command = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
-    let lacks = missing(bits, &[WRITE, READ, DESCRIBE]);
-    let configs = missing(bits, &[DESCRIBE_CONFIGS]);
-    if !lacks.is_empty() {
-        let all: Vec<&str> = lacks.into_iter().chain(configs).collect();
-        let found = format!("{} is missing for {name}", all.join(", "));
-        return report.fail(PERMISSIONS, SIDE, found, command(&all));
+    let lacking = missing(bits, &[WRITE, READ, DESCRIBE]);
+    let lacking_for_configs = missing(bits, &[DESCRIBE_CONFIGS]);
+
+    if !lacking.is_empty() {
+        let operations: Vec<&str> = lacking.into_iter().chain(lacking_for_configs).collect();
+        let found = format!("{} is missing for {name}", operations.join(", "));
+        return report.fail(PERMISSIONS, SIDE, found, command(&operations));
     }
-    if !configs.is_empty() {
+    if !lacking_for_configs.is_empty() {
         let found = format!(
             "DescribeConfigs is missing for {name}: truemirror cannot check that the topic is \
              compacted"
         );
-        return report.warn(PERMISSIONS, SIDE, found, command(&configs));
+        return report.warn(PERMISSIONS, SIDE, found, command(&lacking_for_configs));
     }
     report.ok(PERMISSIONS, SIDE, "Write, Read, Describe, DescribeConfigs");
 }
@@ -143,6 +148,7 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
     } else {
         &[CLUSTER_ACTION]
     };
+
     // Brokers list allowed operations only to users with Describe, which Alter implies.
     let remedy = if enough.contains(&ALTER) {
         let command = destination.tools.grant(&["Alter"], &["--cluster"]);
@@ -151,18 +157,14 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
         let operations = ["ClusterAction", "Describe"];
         destination.tools.grant(&operations, &["--cluster"])
     };
-    let found = match destination.rights().await {
-        Ok(rights) => match marker_problem(rights, enough) {
-            None => {
-                return report.ok(
-                    MARKERS,
-                    SIDE,
-                    format!("{} on the cluster", operation_names(enough)),
-                );
-            }
-            Some(found) => found,
-        },
-        Err(error) => format!("{}; without this right {WITHOUT}", error.found),
+
+    let problem = match destination.rights().await {
+        Ok(rights) => marker_problem(rights, enough),
+        Err(error) => Some(format!("{}; without this right {WITHOUT}", error.found)),
+    };
+    let Some(found) = problem else {
+        let found = format!("{} on the cluster", operation_names(enough));
+        return report.ok(MARKERS, SIDE, found);
     };
     report.warn(MARKERS, SIDE, found, remedy);
 }
@@ -180,8 +182,9 @@ fn marker_problem(allowed: i32, enough: &[Operation]) -> Option<String> {
              records. Without that right {WITHOUT}"
         ));
     }
-    let none = missing(allowed, enough).len() == enough.len();
-    none.then(|| {
+
+    let lacks_all = missing(allowed, enough).len() == enough.len();
+    lacks_all.then(|| {
         let enough = operation_names(enough);
         format!("{enough} on the cluster is missing: {WITHOUT}")
     })

@@ -25,26 +25,27 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     let mirror = pair.mirror;
     let destination = pair.destination;
     let label = mirror.name.as_str();
-    let matched = matching(pair, report);
+
+    check_patterns(pair, report);
+    let matched = matching_topics(pair, report);
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
-    report.ok(
-        "topics",
-        label,
-        match names.len() {
-            0 => "no topic matches".to_owned(),
-            count => format!("{count} topics match: {}", some(&names)),
-        },
-    );
+    let found = match names.len() {
+        0 => "no topic matches".to_owned(),
+        count => format!("{count} topics match: {}", some(&names)),
+    };
+    report.ok("topics", label, found);
     replication(mirror, destination, report);
 
     if names.is_empty() {
         return;
     }
     permissions(pair, &matched, planned, report).await;
+
+    // The row about the replication factor stands for all topics that cannot be created.
+    let lacks_brokers = lacks_brokers(mirror, destination);
     let planned = planned.iter().filter(|(name, topic)| {
-        matched.contains_key(*name)
-            && !(lacks_brokers(mirror, destination)
-                && matches!(topic.plan, TopicPlan::Uncreatable(_)))
+        let has_row = lacks_brokers && matches!(topic.plan, TopicPlan::Uncreatable(_));
+        matched.contains_key(*name) && !has_row
     });
     planned_topics(planned, label, report);
 }
@@ -61,6 +62,7 @@ fn planned_topics<'t>(
     let mut refused = 0_usize;
     // A silent cluster has the same reason for all topics, which share a row.
     let mut unknown: BTreeMap<&SurveyError, Vec<&Arc<str>>> = BTreeMap::new();
+
     for (name, topic) in topics {
         match &topic.plan {
             TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. } => {
@@ -97,6 +99,7 @@ fn planned_topics<'t>(
             TopicPlan::Leave(_) | TopicPlan::StandsBy(_) => {}
         }
     }
+
     for (SurveyError { found, remedy }, topics) in unknown {
         let remedy = match &**remedy {
             "" => "look at the broker's log",
@@ -105,6 +108,7 @@ fn planned_topics<'t>(
         let found = format!("{}: {found}", some(&topics));
         report.fail("topic configs", label, found, remedy);
     }
+
     if !compacted.is_empty() {
         let found = format!(
             "until you stop them, the copies have cleanup.policy=compact,delete, and schema \
@@ -113,6 +117,7 @@ fn planned_topics<'t>(
         );
         report.ok("cleanup.policy", label, found);
     }
+
     if creatable > 0 {
         let total = creatable.saturating_add(refused);
         let found = format!("the destination would create {creatable} of {total} missing topics");
@@ -137,22 +142,21 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
     )
 }
 
-/// The topics to mirror. Adds a row for each pattern without a match.
-fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
+/// Adds a row for each pattern without a match, and for each topic that a ring leaves out.
+fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
     let mirror = pair.mirror;
     let source = &pair.source.metadata;
     let tools = &pair.source.tools;
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
+
     // Before the first run, only one cluster of a pair has the topics.
-    let names = source.topics.keys().chain(
-        pair.destination
-            .metadata
-            .topics
-            .keys()
-            .filter(|_| mirror.pair.is_some() && pair.states.mirrors().is_empty()),
-    );
+    let mut names: Vec<_> = source.topics.keys().collect();
+    if mirror.pair.is_some() && pair.states.mirrors().is_empty() {
+        names.extend(pair.destination.metadata.topics.keys());
+    }
     let used: BTreeSet<&str> = names
+        .into_iter()
         .flat_map(|name| filter.matching_includes(name))
         .collect();
     for text in filter.include.texts() {
@@ -165,11 +169,9 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             );
         }
     }
-    for text in filter
-        .exclude
-        .texts()
-        .filter(|text| !Scope::of(text).iter().any(Scope::can_have_topics))
-    {
+
+    let is_impossible = |text: &&str| !Scope::of(text).iter().any(Scope::can_have_topics);
+    for text in filter.exclude.texts().filter(is_impossible) {
         report.warn(
             "topics",
             label,
@@ -177,6 +179,7 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             pattern_remedy(tools, text),
         );
     }
+
     let in_ring = source
         .topics
         .keys()
@@ -193,6 +196,14 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             "add its name to mirror.topics.include or to mirror.topics.exclude",
         );
     }
+}
+
+/// The topics to mirror. Adds a row for each selected topic that cannot be mirrored.
+fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
+    let source = &pair.source.metadata;
+    let tools = &pair.source.tools;
+    let label = pair.mirror.name.as_str();
+    let filter = &pair.mirror.topics.filter;
 
     let selector = pair.selector();
     let mut matched = BTreeMap::new();
@@ -241,30 +252,32 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
 /// The destination then refuses each topic for this one cause.
 fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
     usize::try_from(mirror.topics.replication_factor)
-        .is_ok_and(|wanted| wanted > destination.metadata.brokers.len())
+        .is_ok_and(|factor| factor > destination.metadata.brokers.len())
 }
 
 fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
-    let wanted = mirror.topics.replication_factor;
+    let factor = mirror.topics.replication_factor;
     let brokers = destination.metadata.brokers.len();
-    if wanted < 0 {
+    if factor < 0 {
         return report.ok(
             CHECK,
             label,
             format!("the destination's default, {brokers} brokers"),
         );
     }
+
     if lacks_brokers(mirror, destination) {
         return report.fail(
             CHECK,
             label,
-            format!("configured is {wanted}, the destination has {brokers} brokers"),
+            format!("configured is {factor}, the destination has {brokers} brokers"),
             "start more brokers, or lower mirror.topics.replication_factor",
         );
     }
-    report.ok(CHECK, label, format!("{wanted} of {brokers} brokers"));
+
+    report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
 }
 
 async fn permissions(
@@ -277,16 +290,24 @@ async fn permissions(
     let source = pair.source;
     let destination = pair.destination;
     let label = mirror.name.as_str();
-    let all: Vec<Arc<str>> = matched.keys().cloned().collect();
-    check_rights(source, "source permissions", label, &all, ORIGINAL, report).await;
+    let names: Vec<Arc<str>> = matched.keys().cloned().collect();
+    check_rights(
+        source,
+        "source permissions",
+        label,
+        &names,
+        ORIGINAL,
+        report,
+    )
+    .await;
 
-    let there = |name: &Arc<str>| destination.metadata.topics.get(name);
-    let (growing, settled): (Vec<_>, Vec<_>) = all
+    let copy_of = |name: &Arc<str>| destination.metadata.topics.get(name);
+    let (growing, settled): (Vec<_>, Vec<_>) = names
         .into_iter()
-        .filter(|name| there(name).is_some())
+        .filter(|name| copy_of(name).is_some())
         .partition(|name| {
-            let wanted = matched.get(name).map_or(0, count);
-            let step = next_step(wanted, there(name).map(count));
+            let partitions = matched.get(name).map_or(0, count);
+            let step = next_step(partitions, copy_of(name).map(count));
             matches!(step, TopicAction::Grow { .. })
         });
     // DELETE is for DeleteRecords: the destination's log start follows the source's.
@@ -300,11 +321,12 @@ async fn permissions(
     ];
     let to_grow = [to_write.as_slice(), &[ALTER]].concat();
     const CHECK: &str = "destination permissions";
+
     for (topics, mut needed) in [(settled, to_write.to_vec()), (growing, to_grow)] {
-        let (fenced, open): (Vec<_>, Vec<_>) = topics
+        let (fenced, unfenced): (Vec<_>, Vec<_>) = topics
             .into_iter()
             .partition(|name| planned.get(name).is_some_and(|topic| topic.has_write_fence));
-        check_rights(destination, CHECK, label, &open, &needed, report).await;
+        check_rights(destination, CHECK, label, &unfenced, &needed, report).await;
         // Behind a write fence a broker shows no Write, whatever is granted.
         needed.retain(|operation| *operation != WRITE);
         check_rights(destination, CHECK, label, &fenced, &needed, report).await;
@@ -323,6 +345,7 @@ async fn check_rights(
     if topics.is_empty() {
         return;
     }
+
     let remedy = "look at the broker's log";
     let connection = match cluster.cluster.any(Lane::Control).await {
         Ok(connection) => connection,
@@ -332,6 +355,7 @@ async fn check_rights(
         Ok(allowed) => allowed,
         Err(error) => return report.fail(check, label, chain(&error).to_string(), remedy),
     };
+
     let mut lacking: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
     for topic in topics {
         let lacks = allowed
@@ -342,11 +366,13 @@ async fn check_rights(
             lacking.entry(lacks).or_default().push(topic);
         }
     }
+
     if lacking.is_empty() {
         let names: Vec<&str> = needed.iter().map(|(name, _)| *name).collect();
         let found = format!("{}; topics: {}", names.join(", "), topics.len());
         return report.ok(check, label, found);
     }
+
     for (operations, topics) in lacking {
         report.fail(
             check,

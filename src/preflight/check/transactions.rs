@@ -2,6 +2,7 @@
 //! the destination. Must not write.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,71 +19,89 @@ use crate::survey::samples::holes_in;
 
 /// Only a source that grows in the first time is watched for the second time.
 const WATCHES: [Duration; 2] = [Duration::from_millis(150), Duration::from_secs(2)];
+
 /// So many of the busiest partitions are read.
-const READ: usize = 200;
+const READ_PARTITIONS: usize = 200;
+
 const PINGS: usize = 5;
 
-pub(super) async fn check(
-    pair: &Pair<'_>,
-    topics: &[Arc<str>],
-    report: &mut CheckReport,
-) -> Option<()> {
-    let ends = || {
+/// Warns of each partition that gets transactions faster than the destination can fill their holes.
+pub(super) async fn check(pair: &Pair<'_>, topics: &[Arc<str>], report: &mut CheckReport) {
+    let Some(Growth { mut ranges, time }) = watch_growth(pair, topics).await else {
+        return;
+    };
+    let Some(hole_time) = hole_time(pair).await else {
+        return;
+    };
+
+    ranges.sort_by_key(|(_, offsets)| Reverse(offsets.end.saturating_sub(offsets.start)));
+    for (name, offsets) in ranges.into_iter().take(READ_PARTITIONS) {
+        // A transaction has at least a record and a marker. If even so many would be no problem,
+        // neither this partition nor the quieter ones need a read.
+        let most_transactions = offsets.end.abs_diff(offsets.start) / 2;
+        if Rates::if_behind(most_transactions, time, hole_time).is_none() {
+            return;
+        }
+
+        if let Some(sample) = holes_in(pair.source, name.clone(), offsets).await
+            && let Some(rates) = Rates::if_behind(sample.holes, time, hole_time)
+        {
+            let rates = rates.of_markers(sample.missing, sample.holes).found();
+            let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
+            let remedy = Rates::remedy(pair.mirror.fill.method);
+            report.warn("transactions", &pair.mirror.name, found, remedy);
+        }
+    }
+}
+
+/// The offsets that partitions of the source have got in a time.
+struct Growth {
+    ranges: Vec<(TopicPartition, Range<i64>)>,
+    time: Duration,
+}
+
+/// `None` if no partition grows.
+async fn watch_growth(pair: &Pair<'_>, topics: &[Arc<str>]) -> Option<Growth> {
+    let source = pair.source;
+    let read_ends = || {
         topic_ends(
-            &pair.source.cluster,
-            &pair.source.metadata,
+            &source.cluster,
+            &source.metadata,
             topics,
             OffsetKind::LastStable,
         )
     };
-    let first = ends().await;
-    let begun = Instant::now();
-    let mut grown = Vec::new();
+    let first_ends = read_ends().await;
+    let started_at = Instant::now();
+
+    let mut ranges = Vec::new();
     for watch in WATCHES {
         sleep(watch).await;
-        grown.clear();
-        for (topic, now) in ends().await {
-            let growth = |(index, end)| {
-                Some((
-                    TopicPartition::of(&topic, index),
-                    *first.get(&topic)?.get(&index)?..end,
-                ))
-            };
-            grown.extend(
-                now.into_iter()
-                    .filter_map(growth)
-                    .filter(|(_, offsets)| !offsets.is_empty()),
-            );
+
+        ranges.clear();
+        for (topic, ends) in read_ends().await {
+            for (index, end) in ends {
+                let first_end = first_ends.get(&topic).and_then(|ends| ends.get(&index));
+                if let Some(&start) = first_end
+                    && start < end
+                {
+                    ranges.push((TopicPartition::of(&topic, index), start..end));
+                }
+            }
         }
-        grown.first()?;
-    }
-    let time = begun.elapsed();
-    let hole_time = hole_time(pair).await?;
-    grown.sort_by_key(|(_, offsets)| Reverse(offsets.end.saturating_sub(offsets.start)));
-    for (name, offsets) in grown.into_iter().take(READ) {
-        // A transaction has at least a record and a marker.
-        Rates::if_behind(offsets.end.abs_diff(offsets.start) / 2, time, hole_time)?;
-        if let Some(sample) = holes_in(pair.source, name.clone(), offsets).await
-            && let Some(rates) = Rates::if_behind(sample.holes, time, hole_time)
-        {
-            report.warn(
-                "transactions",
-                &pair.mirror.name,
-                format!(
-                    "{}, partition {}: {}",
-                    name.topic,
-                    name.partition,
-                    rates.of_markers(sample.missing, sample.holes).found()
-                ),
-                Rates::remedy(pair.mirror.fill.method),
-            );
+        if ranges.is_empty() {
+            return None;
         }
     }
-    None
+
+    Some(Growth {
+        ranges,
+        time: started_at.elapsed(),
+    })
 }
 
-/// Two requests to the leader. Each waits for a round trip of its followers, which the slowest
-/// broker stands for.
+/// The time to fill one hole: two requests to the leader. Each waits for a round trip of its
+/// followers, which the slowest broker stands for.
 async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
     let brokers = &pair.destination.brokers;
     let mut slowest = Duration::ZERO;
@@ -95,5 +114,6 @@ async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
         }
         slowest = slowest.max(fastest);
     }
+
     Some((2 * slowest + HOLE_TIME) * if brokers.len() > 1 { 2 } else { 1 })
 }

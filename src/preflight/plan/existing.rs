@@ -48,6 +48,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
         };
         (0..partitions).filter_map(state).collect::<Vec<_>>()
     };
+
     let existing = topics.iter().filter(|(name, topic)| {
         let TopicPlan::Keep { partitions, .. } = topic.plan else {
             return false;
@@ -62,6 +63,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     if existing.is_empty() {
         return Existing::default();
     }
+
     // Without the state topic of the source, whole logs are compared.
     let there = survey::state::read(&pair.config.state, pair.source).await;
     let earlier = Earlier {
@@ -72,19 +74,22 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
             .ok()
             .zip(pair.destination.metadata.cluster_id.as_ref()),
     };
+
     let destination = &pair.destination.cluster;
     let table = &pair.config.destination;
     let takeover = table.takeover.as_ref();
     let takeover =
         takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
+
     let mut rows = Vec::new();
     let mut restarts = Restarts::default();
     for name in existing {
-        let [at_source, at_destination] =
-            [pair.source, pair.destination].map(|side| side.metadata.topics.get(name));
+        let at_source = pair.source.metadata.topics.get(name);
+        let at_destination = pair.destination.metadata.topics.get(name);
         let Some((at_source, at_destination)) = at_source.zip(at_destination) else {
             continue;
         };
+
         let partitions = count(at_destination);
         let subject = Subject {
             settings: &settings,
@@ -114,6 +119,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 .unwrap_or_default()
                 .restored_configs,
         };
+
         let row = |action, message: String| pair.row(WHAT, &**name, action).remark(message);
         match Box::pin(subject.preview(takeover.as_ref())).await {
             Ok(Preview::Continues(message)) => {
@@ -146,45 +152,52 @@ fn removal_rows(
     let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };
     let records = format!("{at_most}{} records", amount.records);
-    let own = amount.only_at_destination;
-    let own = match (own, pair.mirror.policy.rescue) {
+    let count = amount.only_at_destination;
+    let fate = match (count, pair.mirror.policy.rescue) {
         (0, _) => "no record of the topic exists only at the destination".to_owned(),
         (_, true) => format!(
-            "{own} records of the topic exist only at the destination, and are saved in a rescue \
+            "{count} records of the topic exist only at the destination, and are saved in a rescue \
              topic first"
         ),
         (_, false) => format!(
-            "{own} records of the topic exist only at the destination, and are lost (rescue = \
+            "{count} records of the topic exist only at the destination, and are lost (rescue = \
              false)"
         ),
     };
+
     if !obstacles.is_empty() {
-        let obstacles: Vec<String> = obstacles.iter().map(|one| pair.explain(one)).collect();
+        let obstacles: Vec<String> = obstacles
+            .iter()
+            .map(|obstacle| pair.explain(obstacle))
+            .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(
-            "{reason}; {own}; run removes none of {records} until this obstacle is gone: \
+            "{reason}; {fate}; run removes none of {records} until this obstacle is gone: \
              {obstacles}"
         );
         return vec![row(Action::Refused, message)];
     }
+
     if cuts.is_empty() {
         let message = format!(
             "{reason}; run deletes the topic with all its partitions and {records} (on_divergence \
-             = \"recreate\"); {own}"
+             = \"recreate\"); {fate}"
         );
         restarts.deleted.insert(name.into());
         return vec![row(Action::Recreate, message)];
     }
+
     let ends = cuts.iter().map(|(partition, cut)| (*partition, cut.from));
     restarts.truncated.insert(name.into(), ends.collect());
     let rows = cuts.iter().map(|(partition, cut)| {
-        let cause = match cut.is_cleaned {
-            true => "compaction has made the whole partition differ from the source",
-            false => "the source does not have them",
+        let cause = if cut.is_cleaned {
+            "compaction has made the whole partition differ from the source"
+        } else {
+            "the source does not have them"
         };
         let message = format!(
             "partition {partition}: run removes {} records from offset {} to {}, because {cause} \
-             (on_divergence = \"truncate\"); {own}",
+             (on_divergence = \"truncate\"); {fate}",
             cut.records,
             cut.from,
             cut.end.saturating_sub(1)

@@ -47,7 +47,8 @@ impl Pair<'_> {
 pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.
-    mirrors.sort_by(|one, other| one.name.cmp(&other.name));
+    mirrors.sort_by_key(|&mirror| &mirror.name);
+
     let mut plan = Plan::default();
     let destination = match connect(Endpoint::destination(config)).await {
         Ok(destination) => destination,
@@ -57,6 +58,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
             return Ok(plan);
         }
     };
+
     plan.rows
         .extend(state::rows(&config.state, &destination).await);
     let states = survey::state::read(&config.state, &destination).await;
@@ -65,6 +67,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
             .push(state::row(&config.state, Action::Unknown, &error));
         ReadModel::default()
     });
+
     let mut taken = BTreeMap::new();
     for mirror in mirrors {
         match connect(Endpoint::source(config, mirror)).await {
@@ -87,15 +90,17 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
             }
         }
     }
+
     destination.cluster.close().await;
     Ok(plan)
 }
 
 /// The rows of one mirror. `taken` maps topics to the earlier mirrors that would begin with them.
 async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) -> Vec<Row> {
-    if let Some(refused) = identity(pair) {
+    if let Some(refused) = wrong_source_row(pair) {
         return vec![refused];
     }
+
     let pairing = Box::pin(survey::topics::pairing(pair)).await;
     let pairing = pairing.as_ref();
     let topics = plan_topics(pair, pairing, taken).await;
@@ -104,8 +109,10 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     let existing = existing::plan(pair, &topics).await;
     rows.extend(existing.rows);
     rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
+
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
+
     let active = topics::count_active(&topics);
     // If all topics are stopped, the mirror has failed over.
     if active > 0 {
@@ -114,27 +121,30 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
             rows.extend(quotas::rows(pair).await);
         }
     }
+
     rows.extend(users::rows(pair).await);
     rows
 }
 
 /// A row if the source is the wrong cluster: the mirror does nothing then.
-pub(super) fn identity(pair: &Pair<'_>) -> Option<Row> {
-    let found = pair.source.metadata.cluster_id.as_ref()?;
+pub(super) fn wrong_source_row(pair: &Pair<'_>) -> Option<Row> {
+    let source_id = pair.source.metadata.cluster_id.as_ref()?;
     let refused = |message: String| {
-        let row = pair.row("source", found.to_string(), Action::Refused);
+        let row = pair.row("source", source_id.to_string(), Action::Refused);
         Some(row.remark(message))
     };
-    if pair.destination.metadata.cluster_id.as_ref() == Some(found) {
+
+    if pair.destination.metadata.cluster_id.as_ref() == Some(source_id) {
         return refused(
             "source and destination are the same cluster: correct bootstrap_servers of the source \
              or the destination"
                 .to_owned(),
         );
     }
+
     let begun = pair.states.mirror(&pair.mirror.name.as_str().into());
     let begun_with = begun.map(|begun| begun.source_cluster_id);
     let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
     let configured = pair.mirror.source.cluster_id.as_deref();
-    another_source(found, configured, begun_with).and_then(refused)
+    another_source(source_id, configured, begun_with).and_then(refused)
 }

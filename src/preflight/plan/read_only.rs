@@ -22,50 +22,51 @@ const WHAT: &str = "read-only acl";
 pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let denies = pair.mirror.read_only == ReadOnlyPolicy::Acl;
     let known = pair.states.topics(&pair.mirror.name.as_str().into());
-    let ours: BTreeMap<Arc<str>, TopicValue> = known
+    let recorded: BTreeMap<Arc<str>, TopicValue> = known
         .into_iter()
         .filter(|(_, topic)| topic.write_denied)
         .collect();
-    if !denies && ours.is_empty() {
+    if !denies && recorded.is_empty() {
         return Vec::new();
     }
+
     let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
-    let there = match pair.destination.acls().await {
-        Ok(Some(there)) => there,
+    let rules = match pair.destination.acls().await {
+        Ok(Some(rules)) => rules,
         Ok(None) => {
             let message = "the destination has no authorizer: truemirror cannot deny Write";
             return note(Action::Refused, message);
         }
         Err(error) => return note(Action::Unknown, &format!("the destination: {error}")),
     };
+
     let mirror = pair.mirror.name.as_str();
     let tools = &pair.destination.tools;
-    let mut rows: Vec<Row> = ours
+    let mut rows: Vec<Row> = recorded
         .iter()
         .map(|(name, topic)| {
-            row_of_ours(mirror, name, acl_action(denies, topic, true), &there, tools)
+            row_of_ours(mirror, name, acl_action(denies, topic, true), &rules, tools)
         })
         .collect();
+
     let mirrored: Vec<_> = topics
         .iter()
-        .filter(|(name, topic)| denies && topic.is_mirrored() && !ours.contains_key(*name))
+        .filter(|(name, topic)| denies && topic.is_mirrored() && !recorded.contains_key(*name))
         .collect();
     if mirrored.is_empty() {
         return rows;
     }
+
     match proof_of_no_super_user(pair).await {
         Ok(None) => {
-            rows.extend(
-                mirrored.into_iter().map(|(name, topic)| {
-                    match topic.has_write_fence {
-                true => Row::new(mirror, WHAT, rule(name).to_string(), Action::Leave).remark(
-                    "the write fence of a switch; truemirror takes it over, and removes it when \
-                     you stop the topic",
-                ),
-                false => new_row(mirror, name, &there, tools),
+            for (name, topic) in mirrored {
+                let row = if topic.has_write_fence {
+                    write_fence_row(mirror, name)
+                } else {
+                    new_row(mirror, name, &rules, tools)
+                };
+                rows.push(row);
             }
-                }),
-            );
         }
         Ok(Some(message)) => {
             let message = format!(
@@ -93,14 +94,14 @@ async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, Surve
 fn row_of_ours(
     mirror: &str,
     topic: &Arc<str>,
-    step: AclAction,
-    there: &BTreeSet<AclRule>,
+    planned: AclAction,
+    rules: &BTreeSet<AclRule>,
     tools: &Tools,
 ) -> Row {
     let rule = rule(topic);
-    let is_there = there.contains(&rule);
-    let (action, message) = match step {
-        AclAction::Keep | AclAction::Deny if is_there => (
+    let exists = rules.contains(&rule);
+    let (action, message) = match planned {
+        AclAction::Keep | AclAction::Deny if exists => (
             Action::Leave,
             "created by truemirror, which removes it when you stop the topic",
         ),
@@ -114,20 +115,28 @@ fn row_of_ours(
             "when all partitions of the topic are stopped",
         ),
     };
+
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), action)
         .remark(format!("{message}; to remove it yourself: {by_hand}"))
 }
 
+fn write_fence_row(mirror: &str, topic: &Arc<str>) -> Row {
+    let message = "the write fence of a switch; truemirror takes it over, and removes it when you \
+                   stop the topic";
+    Row::new(mirror, WHAT, rule(topic).to_string(), Action::Leave).remark(message)
+}
+
 /// A topic without a recorded ACL.
-fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &Tools) -> Row {
+fn new_row(mirror: &str, topic: &Arc<str>, rules: &BTreeSet<AclRule>, tools: &Tools) -> Row {
     let rule = rule(topic);
-    if there.contains(&rule) {
+    if rules.contains(&rule) {
         let message =
             "another program created it; truemirror does not remove it when you stop the topic";
         return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(message);
     }
-    let mut others = there.iter().filter(|rule| topic_of(rule).is_none());
+
+    let mut others = rules.iter().filter(|rule| topic_of(rule).is_none());
     let alone = if others.any(|other| other.is_about_topic(topic)) {
         ""
     } else {

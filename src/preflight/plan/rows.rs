@@ -201,6 +201,65 @@ impl Row {
             _ => (&self.name, ""),
         }
     }
+
+    fn likeness(&self) -> Likeness<'_> {
+        let (subject, key) = self.subject();
+        let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
+        let words = self.remark.split([' ', ':', ',']);
+        let details = Details {
+            subject: removes_records.then_some(subject),
+            key,
+            from: self.from.as_deref(),
+            to: self.to.as_deref(),
+            remark: words.filter(|word| *word != subject).collect(),
+        };
+
+        Likeness {
+            mirror: &self.mirror,
+            what: self.what,
+            action: self.action.to_string(),
+            details: (self.action != Action::Hold).then_some(details),
+        }
+    }
+
+    /// One row for this row and `others`, which have the same likeness.
+    fn joined_with(&self, others: &[&Self]) -> Self {
+        let (subject, key) = self.subject();
+        let mut names = vec![subject];
+        names.extend(others.iter().map(|row| row.subject().0));
+        names.dedup();
+        let names = abridged(&names, 5);
+
+        if self.action == Action::Hold {
+            let row = Self::new(&self.mirror, self.what, names, Action::Hold);
+            return row.remark("until you stop mirroring; --verbose shows all rows");
+        }
+        Self {
+            name: format!("{names} {key}").trim_end().to_owned(),
+            ..self.clone()
+        }
+    }
+}
+
+/// Rows with the same likeness become one row of the short table.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Likeness<'r> {
+    mirror: &'r str,
+    what: &'static str,
+    action: String,
+    /// `None` for held configs, which all become one row.
+    details: Option<Details<'r>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Details<'r> {
+    /// Only a removal of records has its topic here, so that it keeps its row.
+    subject: Option<&'r str>,
+    key: &'r str,
+    from: Option<&'r str>,
+    to: Option<&'r str>,
+    /// The words of the remark, without the name of the topic or group.
+    remark: Vec<&'r str>,
 }
 
 impl Plan {
@@ -208,42 +267,11 @@ impl Plan {
     /// removal of records keeps its row.
     #[doc(hidden)]
     pub fn short(&self) -> String {
-        let groups = grouped(&self.rows, |row| {
-            let (subject, key) = row.subject();
-            let remark: Vec<_> = row
-                .remark
-                .split([' ', ':', ','])
-                .filter(|word| *word != subject)
-                .collect();
-            let own = matches!(row.action, Action::Recreate | Action::Truncate).then_some(subject);
-            (
-                &row.mirror,
-                row.what,
-                row.action.to_string(),
-                (row.action != Action::Hold).then_some((own, key, &row.from, &row.to, remark)),
-            )
-        });
-        let rows = groups.into_iter().map(|(first, others)| {
-            let mut names: Vec<_> = [first]
-                .into_iter()
-                .chain(others)
-                .map(|row| row.subject().0)
-                .collect();
-            names.dedup();
-            match first.action {
-                Action::Hold => {
-                    Row::new(&first.mirror, first.what, abridged(&names, 5), Action::Hold)
-                        .remark("until you stop mirroring; --verbose shows all rows")
-                }
-                _ => Row {
-                    name: format!("{} {}", abridged(&names, 5), first.subject().1)
-                        .trim_end()
-                        .to_owned(),
-                    ..first.clone()
-                },
-            }
-        });
-        self.text(&rows.collect::<Vec<_>>())
+        let groups = grouped(&self.rows, Row::likeness).into_iter();
+        let rows: Vec<Row> = groups
+            .map(|(first, others)| first.joined_with(&others))
+            .collect();
+        self.text(&rows)
     }
 
     /// A table as wide as the terminal, and a summary.

@@ -39,6 +39,7 @@ pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         let message = "no topic of the source matches mirror.topics.include";
         return vec![pair.row("topic", "", Action::Leave).remark(message)];
     }
+
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
     let topics = topics.iter();
     topics
@@ -55,6 +56,7 @@ fn topic_rows(
     let single_row = |action, message: &dyn ToString| {
         vec![Row::new(mirror, "topic", name, action).remark(message.to_string())]
     };
+
     match &topic.plan {
         TopicPlan::Taken(message) | TopicPlan::Unfit(message) => {
             single_row(Action::Refused, message)
@@ -85,6 +87,7 @@ fn topic_rows(
                 .replication_factor
                 .or_else(|| Some(creation.replication_factor).filter(|factor| *factor > 0));
             let mut rows = created(mirror, name, creation.partitions, factor, copied);
+
             let values = held
                 .iter()
                 .map(|(key, rule)| (Arc::clone(key), rule.value()));
@@ -104,6 +107,7 @@ fn topic_rows(
                 let row = Row::new(mirror, "partitions", name, Action::Widen);
                 rows.push(row.from(partitions.to_string()).to(to.to_string()));
             }
+
             let in_force = &destination.effective;
             let held = held_configs(&source.effective, in_force);
             let missing = to_be_held(source, destination, known, config_exclude);
@@ -115,6 +119,7 @@ fn topic_rows(
                 let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
                 row.config_change(destination.own.get(&key), value.as_deref())
             }));
+
             let restored = restored(source, &held, config_exclude, destination);
             rows.extend(holds(
                 mirror,

@@ -67,14 +67,17 @@ pub struct Costs {
 /// Estimates the rest of the copy of `topics`. The copies of `deleted` topics begin again.
 #[boxed]
 pub async fn estimate(pair: &Pair<'_>, topics: &[Arc<str>], deleted: &BTreeSet<Arc<str>>) -> Costs {
-    let found = Box::pin(stretches::read(pair, topics, deleted)).await;
+    let stretches = Box::pin(stretches::read(pair, topics, deleted)).await;
+
     let destination = pair.destination;
     let brokers: Vec<BrokerId> = destination.brokers.iter().map(|(id, _)| *id).collect();
-    let cleaner_obstacle = match needs_cleaner(&found.topics) {
-        true => broker_obstacle(&destination.cluster, &brokers, destination.timeout).await,
-        false => Ok(None),
+    let cleaner_obstacle = if needs_cleaner(&stretches.topics) {
+        broker_obstacle(&destination.cluster, &brokers, destination.timeout).await
+    } else {
+        Ok(None)
     };
     let excluded = excluded_key(|key| pair.mirror.topics.config_exclude.matches(key));
+
     let nodes = destination.metadata.brokers.values();
     let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
     let memory_bytes = pair.config.limits.memory_bytes / pair.config.mirrors.len().max(1);
@@ -85,10 +88,15 @@ pub async fn estimate(pair: &Pair<'_>, topics: &[Arc<str>], deleted: &BTreeSet<A
         served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
         cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
     };
+
     Costs {
-        topics: found.topics.iter().map(|one| setup.topic(one)).collect(),
-        total: setup.total(&found.topics, &found.unsampled),
-        unreadable: found.unreadable,
+        topics: stretches
+            .topics
+            .iter()
+            .map(|topic| setup.topic(topic))
+            .collect(),
+        total: setup.total(&stretches.topics, &stretches.unsampled),
+        unreadable: stretches.unreadable,
     }
 }
 
@@ -134,6 +142,7 @@ impl Work {
             }
             (Way::Control, _) => cost.time,
         };
+
         self.filling = self.filling.saturating_add(time);
         self.longest = self.longest.max(cost.time);
         let on_all = |bytes: u64| bytes.saturating_mul(u64::from(replicas));
@@ -212,7 +221,7 @@ impl Setup {
 
     /// The lines of configuration for the faster methods.
     fn advice(&self, faster: &[(Method, Duration)]) -> Option<String> {
-        let one = |(method, time): &(Method, Duration)| {
+        let text_of = |(method, time): &(Method, Duration)| {
             let time = rough_time(*time);
             let name = method.name();
             let mut text = format!(
@@ -227,7 +236,7 @@ impl Setup {
             }
             text
         };
-        let texts = faster.iter().map(one);
+        let texts = faster.iter().map(text_of);
         texts.reduce(|first, second| format!("{first}\nor {second}"))
     }
 
@@ -236,6 +245,7 @@ impl Setup {
         let work = self.work(alone, self.fill.method);
         let faster = self.faster(alone);
         let time = self.time(work);
+
         let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes].into_iter();
         let stretches: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
         let replicas = counted(usize::try_from(topic.replicas).unwrap_or(0), "replica");
@@ -245,6 +255,7 @@ impl Setup {
             rough_time(time),
             disk(work, &replicas)
         )];
+
         let has = |kind| topic.parts.iter().any(|part| part.stretch.kind == kind);
         if has(Kind::Gap) {
             facts.push(
@@ -262,35 +273,42 @@ impl Setup {
                 ));
             }
         }
+
         for (method, time) in &faster {
             let name = method.name();
             let time = rough_time(*time);
             facts.push(format!("method = \"{name}\" would take about {time}"));
         }
-        let refusal = self.above_limit(topic).map(|part| {
-            let partition = part.partition;
-            let offsets = part.stretch.missing;
+
+        let mut refusal = None;
+        if let Some(part) = self.above_limit(topic) {
             facts.push(format!(
-                "partition {partition} has {offsets} of these offsets, mirror.fill.prefix_limit \
-                 is {}",
-                self.fill.prefix_limit
+                "partition {} has {} of these offsets, mirror.fill.prefix_limit is {}",
+                part.partition, part.stretch.missing, self.fill.prefix_limit
             ));
-            let raise =
-                format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
-            let takeover = faster
-                .last()
-                .filter(|(method, _)| *method == Method::Takeover);
-            match self.advice(takeover.copied().as_slice()) {
-                Some(advice) => format!("{advice}\nor {raise}"),
-                None => raise,
-            }
-        });
+            refusal = Some(self.limit_remedy(part, &faster));
+        }
+
         TopicCost {
             topic: Arc::clone(&topic.topic),
             time,
             has_prefix: has(Kind::Prefix) || has(Kind::Gap),
             found: facts.join("; "),
             refusal,
+        }
+    }
+
+    /// The remedy for a prefix above the limit. Of the `faster` methods it offers only a takeover.
+    fn limit_remedy(&self, prefix: &Part, faster: &[(Method, Duration)]) -> String {
+        let offsets = prefix.stretch.missing;
+        let raise = format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
+
+        let takeover = faster
+            .last()
+            .filter(|(method, _)| *method == Method::Takeover);
+        match self.advice(takeover.copied().as_slice()) {
+            Some(advice) => format!("{advice}\nor {raise}"),
+            None => raise,
         }
     }
 
@@ -310,6 +328,7 @@ impl Setup {
         let partitions = counted(parts.clone().count(), "partition");
         let missing = parts.map(|part| part.stretch.missing);
         let offsets = HumanCount(missing.fold(0, u64::saturating_add));
+
         let place = match kind {
             Kind::Prefix => format!("{offsets} offsets in front of the records of {partitions}"),
             Kind::Gap => {
@@ -319,6 +338,7 @@ impl Setup {
             }
             Kind::Holes => format!("about {offsets} offsets between the records of {partitions}"),
         };
+
         Some(match (self.way(topic, longest, self.fill.method), kind) {
             (Way::Leave, _) => format!("truemirror leaves out {place}, as their leader"),
             (Way::Control, _) => format!("truemirror fills {place} with control records"),
@@ -336,6 +356,7 @@ impl Setup {
     fn total(&self, topics: &[TopicStretches], unsampled: &[Arc<str>]) -> Option<TotalCost> {
         let work = self.work(topics, self.fill.method);
         let time = self.time(work);
+
         let known = (time >= NOTABLE).then(|| {
             format!(
                 "in total, the offsets without records of {} take about {} and {}, with brokers \
@@ -352,6 +373,7 @@ impl Setup {
                 abridged(unsampled, 5)
             )
         });
+
         let facts = known.into_iter().chain(unknown);
         Some(TotalCost {
             found: facts.reduce(|first, second| format!("{first}; {second}"))?,
@@ -366,7 +388,7 @@ fn disk(work: Work, replicas: &str) -> String {
     match (work.disk_bytes, work.kept_bytes) {
         (0, _) => "no disk space".to_owned(),
         (_, 0) => format!("for a while up to {peak} on {replicas}"),
-        (all, stay) if all == stay => format!("{peak} on {replicas}"),
+        (at_peak, afterwards) if at_peak == afterwards => format!("{peak} on {replicas}"),
         _ => format!("up to {peak} on {replicas}, of which {kept} stay"),
     }
 }

@@ -26,9 +26,12 @@ pub async fn measure(config: &Config, mirror: &Mirror, source: &Connected) -> Op
         let need = memory_need(round_trip, config.limits.memory_bytes, config.mirrors.len());
         need.filter(|need| need.bytes_per_second < allowed)
     };
-    let (_, nearest) = (source.brokers.iter()).min_by_key(|(_, one)| one.round_trip())?;
+
+    let connections = source.brokers.iter().map(|(_, connection)| connection);
+    let nearest = connections.min_by_key(|connection| connection.round_trip())?;
     let mut round_trip = nearest.round_trip();
     for _ in 0..PINGS {
+        // A further measurement can only lower the need, so the search ends without one.
         need(round_trip)?;
         let sent_at = Instant::now();
         nearest.ping(source.timeout).await.ok()?;

@@ -91,6 +91,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             let remedy = "correct bootstrap_servers: each entry is host:port";
             SurveyError::new(error.to_string(), remedy)
         })?;
+
         let metadata = match cluster.refresh(Topics::All).await {
             Ok(metadata) => metadata,
             Err(error) => {
@@ -99,6 +100,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
                 return Err(SurveyError::new(found, "look at the broker's log"));
             }
         };
+
         let ids = metadata.brokers.keys();
         let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
         let mut brokers = Vec::new();
@@ -110,6 +112,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             }
         }
         brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
+
         Ok(Connected {
             tools: cluster.tools(),
             cluster,

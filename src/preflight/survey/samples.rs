@@ -20,7 +20,7 @@ use truemirror_wire::records::is_abort_marker;
 use super::Connected;
 
 /// Time limit for all reads. The largest topics are read first.
-const LIMIT: Duration = Duration::from_secs(15);
+const SAMPLING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The partitions of a topic that are read, if its longest partition has a hole.
 const PARTITIONS: usize = 8;
@@ -36,7 +36,7 @@ const READ_BYTES: u16 = 16 * 1024;
 const SINGLE_READ_BYTES: i32 = 256 * 1024;
 
 /// The partitions of one request.
-const AT_ONCE: usize = 256;
+const PARTITIONS_PER_REQUEST: usize = 256;
 
 /// Room for the reads of all partitions of a request.
 const RESPONSE_BYTES: i32 = 4 << 20;
@@ -61,16 +61,21 @@ struct Slice {
 
 /// The samples by topic. A topic is missing if the source refuses every read, or if the time is up.
 pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Arc<str>, Sample> {
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + SAMPLING_TIMEOUT;
     let mut samples = BTreeMap::<Arc<str>, Sample>::new();
+
+    // First the longest partition of each topic, then more partitions of the topics with holes.
     for partitions in [0..1, 1..PARTITIONS] {
         for number in 0..SLICES {
             let mut by_broker: BTreeMap<BrokerId, Vec<Slice>> = BTreeMap::new();
             for topic in topics {
-                let has_holes = samples.get(&topic.topic).is_some_and(|one| one.holes > 0);
+                let has_holes = samples
+                    .get(&topic.topic)
+                    .is_some_and(|sample| sample.holes > 0);
                 if partitions.start > 0 && !has_holes {
                     continue;
                 }
+
                 let ranges = topic.ranges.iter().take(partitions.end);
                 for (index, range) in ranges.skip(partitions.start) {
                     let slice = Slice {
@@ -86,6 +91,7 @@ pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Ar
                     }
                 }
             }
+
             let mut reads = Vec::new();
             for (broker, slices) in by_broker {
                 reads.push(read_at(source, broker, slices, deadline));
@@ -114,12 +120,10 @@ pub(crate) async fn holes_in(
         is_compacted: false,
         read_bytes: SINGLE_READ_BYTES,
     };
-    Some(
-        read_at(source, broker, vec![slice], Instant::now() + LIMIT)
-            .await
-            .pop()?
-            .1,
-    )
+
+    let deadline = Instant::now() + SAMPLING_TIMEOUT;
+    let (_, sample) = read_at(source, broker, vec![slice], deadline).await.pop()?;
+    Some(sample)
 }
 
 fn slice_of(range: &Range<i64>, number: i64) -> Range<i64> {
@@ -135,25 +139,30 @@ async fn read_at(
     slices: Vec<Slice>,
     deadline: Instant,
 ) -> Vec<(Arc<str>, Sample)> {
-    let mut found = Vec::new();
-    let mut requests: Vec<Vec<Slice>> = slices.chunks(AT_ONCE).rev().map(Vec::from).collect();
+    let mut samples = Vec::new();
+    let mut requests: Vec<Vec<Slice>> = slices
+        .chunks(PARTITIONS_PER_REQUEST)
+        .rev()
+        .map(Vec::from)
+        .collect();
     while let Some(request) = requests.pop() {
         for fetched in fetch(source, broker, &request, deadline).await {
             let mut slices = request.iter();
             let Some(slice) = slices.find(|slice| slice.partition == fetched.partition) else {
                 continue;
             };
+
             // Only the first partition of a response gets a batch that is larger than the read.
             // Without compaction, large batches leave room for few holes.
             if fetched.batches.is_empty() && slice.is_compacted && request.len() > 1 {
                 requests.insert(0, vec![slice.clone()]);
             } else {
                 let sample = sample_of_response(&slice.offsets, &fetched);
-                found.push((Arc::clone(&slice.partition.topic), sample));
+                samples.push((Arc::clone(&slice.partition.topic), sample));
             }
         }
     }
-    found
+    samples
 }
 
 /// The partitions of the response that have no error.
@@ -166,9 +175,10 @@ async fn fetch(
     if Instant::now() >= deadline {
         return Vec::new();
     }
-    let mut wanted = Vec::new();
+
+    let mut partitions = Vec::new();
     for slice in slices {
-        wanted.push(Wanted {
+        partitions.push(Wanted {
             partition: slice.partition.clone(),
             topic_id: source.metadata.topic_id(&slice.partition.topic),
             fetch_offset: slice.offsets.start,
@@ -177,21 +187,26 @@ async fn fetch(
             partition_max_bytes: slice.read_bytes,
         });
     }
+
     let limits = FetchLimits {
         max_wait_ms: 0,
         min_bytes: 1,
         max_bytes: RESPONSE_BYTES,
         read_committed: true,
     };
+
     let cluster = source.cluster.clone();
     let lane = Lane::Compare;
     let timeout = source.timeout;
-    let request = Fetcher::without_session().fetch(cluster, broker, lane, wanted, limits, timeout);
+    let request =
+        Fetcher::without_session().fetch(cluster, broker, lane, partitions, limits, timeout);
     let Ok((_, Ok(mut outcome))) = tokio::time::timeout_at(deadline, Box::pin(request)).await
     else {
         return Vec::new();
     };
-    outcome.partitions.retain(|one| one.error_code.is_none());
+    outcome
+        .partitions
+        .retain(|fetched| fetched.error_code.is_none());
     outcome.partitions
 }
 
@@ -210,6 +225,7 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
     let (actions, _) = plan(slice.start, batches.iter().copied(), aborted);
     let mut read = Sample::default();
     let mut next = slice.start;
+
     for action in actions {
         if next >= slice.end {
             break;
@@ -237,6 +253,7 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
             }
         }
     }
+
     let width = slice.end.saturating_sub(slice.start);
     let whole = read.stretch(width);
     Sample {

@@ -31,6 +31,7 @@ pub async fn read(
     if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
         return Ok(model);
     }
+
     let name = state.topic.as_str();
     let rights = ["Read", "Describe"];
     Err(SurveyError::new(
@@ -65,17 +66,19 @@ pub async fn content(
     timeout: Duration,
 ) -> Option<ReadModel> {
     let name: Arc<str> = state.topic.as_str().into();
-    let Some(found) = metadata.topics.get(&name) else {
+    let Some(topic) = metadata.topics.get(&name) else {
         return Some(ReadModel::default());
     };
+
     let (model, reading) = read_elsewhere(
         cluster.clone(),
         name,
-        i32::try_from(found.partitions.len()).unwrap_or(i32::MAX),
+        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         timeout,
         // The end of this function drops the reader.
         CancellationToken::new(),
     );
+
     let mut news = model.watch();
     let loaded = async { while !model.is_loaded() && news.changed().await.is_ok() {} };
     tokio::select! {
@@ -107,6 +110,7 @@ pub(crate) async fn errors(
             ),
         ));
     }
+
     let configs = async {
         let connection = destination.any().await.ok()?;
         let names = [Arc::clone(&name)];
@@ -114,18 +118,28 @@ pub(crate) async fn errors(
         described.ok()?.into_iter().next()?.1.ok()
     };
     let configs = configs.await.unwrap_or_default();
-    for (key, wanted, found) in unfit_configs(|key| configs.get(key)?.value.clone()) {
+    for (key, needed, actual) in unfit_configs(|key| configs.get(key)?.value.clone()) {
         errors.push(SurveyError::new(
-            format!("{name} has {key}={found}, the state topic needs {key}={wanted}"),
+            format!("{name} has {key}={actual}, the state topic needs {key}={needed}"),
             format!(
                 "if no other program uses the topic: {} --alter --entity-type topics \
-                 --entity-name {name} --add-config {key}={wanted}; else choose another name with \
+                 --entity-name {name} --add-config {key}={needed}; else choose another name with \
                  state.topic",
                 destination.tools.command("kafka-configs.sh")
             ),
         ));
     }
     (errors, configs)
+}
+
+/// False if the cluster hides the topic from us, or does not respond.
+async fn may_describe(destination: &Connected, topic: &str) -> bool {
+    let names = Topics::Named(vec![topic.into()]);
+    let Ok(metadata) = destination.cluster.refresh(names).await else {
+        return false;
+    };
+    let topic = metadata.topics.get(topic);
+    topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }
 
 /// The topic that the first start of `run` would create, or the destination's refusal.
@@ -143,23 +157,19 @@ pub(crate) async fn creation(
         ),
         configs: new_configs(),
     };
+
     let connection = destination.controller().await?;
     let Err(error) = create_topic(&connection, &new, true, destination.timeout).await else {
         return Ok(new);
     };
+
     // A process can have created the topic since the listing.
     if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS)
-        && let Ok(now) = destination
-            .cluster
-            .refresh(Topics::Named(vec![name.into()]))
-            .await
-        && now
-            .topics
-            .get(name)
-            .is_none_or(|found| found.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        && may_describe(destination, name).await
     {
         return Ok(new);
     }
+
     let grant = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
     let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
     let found = chain(&error).to_string();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use truemirror_domain::fill::{Kind, Stretch};
+use truemirror_domain::fill::{Kind, Sample, Stretch};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::tombstones_kept;
@@ -73,30 +73,34 @@ pub(super) async fn read(
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
 ) -> Stretches {
-    let all = partitions(pair.source, topics);
+    let originals = partitions(pair.source, topics);
     let mut copied = partitions(pair.destination, topics);
     copied.retain(|name| !deleted.contains(&name.topic));
+
     let options = VerifyOptions {
         request_timeout: pair.source.timeout,
         patience: Duration::ZERO,
         ..VerifyOptions::default()
     };
-    let sources = read_ends(&pair.source.cluster, &all, &options).await;
+    let sources = read_ends(&pair.source.cluster, &originals, &options).await;
     let copies = read_ends(&pair.destination.cluster, &copied, &options).await;
 
     let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
     let mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>> = BTreeMap::new();
-    for name in &all {
+    for name in &originals {
         let (source, end) = match (sources.get(name), copies.get(name)) {
             (Some(Ok(source)), Some(Ok(copy))) => (source, copy.high_watermark),
             (Some(Ok(source)), None) => (source, 0),
             _ => continue,
         };
+
         if end < source.log_start {
             let state = recorded(pair, &name.topic, name.partition);
-            let kind = match end == 0 || state == Some(PartitionState::LogTruncation) {
-                true => Kind::Prefix,
-                false => Kind::Gap,
+            let is_first_copy = end == 0 || state == Some(PartitionState::LogTruncation);
+            let kind = if is_first_copy {
+                Kind::Prefix
+            } else {
+                Kind::Gap
             };
             let of_topic = parts.entry(Arc::clone(&name.topic)).or_default();
             of_topic.push(Part {
@@ -106,6 +110,7 @@ pub(super) async fn read(
                 source_offsets: width(&(source.log_start..source.last_stable)),
             });
         }
+
         let range = end.max(source.log_start)..source.last_stable;
         if !range.is_empty() {
             let of_topic = ranges.entry(Arc::clone(&name.topic)).or_default();
@@ -115,46 +120,38 @@ pub(super) async fn read(
 
     let uncopied = to_be_sampled(pair.source, ranges).await;
     let samples = samples::read(pair.source, &uncopied).await;
+    let behind = behind_horizons(pair.source, &uncopied, &samples).await;
+
     let mut unsampled = Vec::new();
-    let mut searches = Vec::new();
-    for one in uncopied.iter().filter(|one| {
-        one.is_compacted
-            && samples
-                .get(&one.topic)
-                .is_some_and(|sample| sample.missing > 0)
-    }) {
-        searches.push(async {
-            (
-                Arc::clone(&one.topic),
-                behind_horizon(pair.source, one).await.unwrap_or(0),
-            )
-        });
-    }
-    let behind: BTreeMap<Arc<str>, i64> = stream::iter(searches)
-        .buffered(HORIZONS_AT_ONCE)
-        .collect()
-        .await;
-    for one in uncopied {
-        let Some(sample) = samples.get(&one.topic) else {
-            unsampled.push(one.topic);
+    for rest in uncopied {
+        let Some(sample) = samples.get(&rest.topic) else {
+            unsampled.push(rest.topic);
             continue;
         };
-        for (partition, range) in one.ranges.iter().filter(|_| sample.missing > 0) {
-            let state = recorded(pair, &one.topic, *partition);
-            let is_new = deleted.contains(&one.topic)
+        if sample.missing == 0 {
+            continue;
+        }
+
+        for (partition, range) in &rest.ranges {
+            let state = recorded(pair, &rest.topic, *partition);
+            let is_new = deleted.contains(&rest.topic)
                 || state.is_none_or(|state| state == PartitionState::LogTruncation);
-            parts.entry(Arc::clone(&one.topic)).or_default().push(Part {
-                partition: *partition,
-                stretch: sample.stretch(width(range)),
-                is_cleanable: one.is_compacted && is_new,
-                source_offsets: width(range),
-            });
+            parts
+                .entry(Arc::clone(&rest.topic))
+                .or_default()
+                .push(Part {
+                    partition: *partition,
+                    stretch: sample.stretch(width(range)),
+                    is_cleanable: rest.is_compacted && is_new,
+                    source_offsets: width(range),
+                });
         }
     }
 
-    let default_replicas = match parts.is_empty() {
-        true => 1,
-        false => replicas_of_new_topics(pair).await,
+    let default_replicas = if parts.is_empty() {
+        1
+    } else {
+        replicas_of_new_topics(pair).await
     };
     let topics = parts.into_iter().map(|(topic, parts)| {
         let source = pair.source.metadata.topics.get(&topic);
@@ -175,12 +172,36 @@ pub(super) async fn read(
     }
 }
 
+/// [`TopicStretches::behind_horizon`] of each compacted topic with holes.
+async fn behind_horizons(
+    source: &Connected,
+    uncopied: &[Uncopied],
+    samples: &BTreeMap<Arc<str>, Sample>,
+) -> BTreeMap<Arc<str>, i64> {
+    let mut searches = Vec::new();
+    for rest in uncopied {
+        let sample = samples.get(&rest.topic);
+        if rest.is_compacted && sample.is_some_and(|sample| sample.missing > 0) {
+            searches.push(async {
+                let percent = behind_horizon(source, rest).await.unwrap_or(0);
+                (Arc::clone(&rest.topic), percent)
+            });
+        }
+    }
+
+    stream::iter(searches)
+        .buffered(HORIZONS_AT_ONCE)
+        .collect()
+        .await
+}
+
 /// See [`TopicStretches::behind_horizon`]. `None` if the source does not respond.
 async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
     let (index, range) = topic.ranges.first()?;
     let cluster = &source.cluster;
     let timeout = source.timeout;
     let name = TopicPartition::of(&topic.topic, *index);
+
     let lag_ms = compaction_lag(cluster, &name.topic, timeout).await.ok()?;
     let horizon = horizon(cluster, &name, wall_clock_ms(), lag_ms, timeout)
         .await
@@ -188,20 +209,23 @@ async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
     let first = look_up(cluster, &name, horizon.saturating_add(1), timeout)
         .await
         .ok()?;
-    let behind = first.map_or(range.start, |first| {
-        first.offset.clamp(range.start, range.end)
-    })..range.end;
+
+    let start = match first {
+        Some(first) => first.offset.clamp(range.start, range.end),
+        None => range.start,
+    };
+    let behind = start..range.end;
     width(&behind).saturating_mul(100).checked_div(width(range))
 }
 
 fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition> {
-    let mut all = Vec::new();
+    let mut partitions = Vec::new();
     for name in topics {
         let topic = connected.metadata.topics.get(name);
         let indexes = topic.into_iter().flat_map(|topic| topic.partitions.keys());
-        all.extend(indexes.map(|index| TopicPartition::of(name, *index)));
+        partitions.extend(indexes.map(|index| TopicPartition::of(name, *index)));
     }
-    all
+    partitions
 }
 
 /// The state of a partition in the state topic. For a FAILED partition, the state of its retry.
@@ -222,13 +246,17 @@ async fn to_be_sampled(
     ranges.retain(|_, ranges| offsets(ranges) >= SAMPLED_FROM);
     let names: Vec<Arc<str>> = ranges.keys().cloned().collect();
     let described = configs(source, &names).await;
+
     let mut topics = Vec::new();
     for (topic, mut ranges) in ranges {
         ranges.sort_by_key(|(_, range)| Reverse(width(range)));
-        let configs = described.get(&topic).and_then(|found| found.as_ref().ok());
+        let configs = described
+            .get(&topic)
+            .and_then(|result| result.as_ref().ok());
         topics.push(Uncopied {
             topic,
-            is_compacted: configs.is_some_and(|all| tombstones_kept(&effective(all)).is_some()),
+            is_compacted: configs
+                .is_some_and(|configs| tombstones_kept(&effective(configs)).is_some()),
             ranges,
         });
     }
@@ -254,10 +282,11 @@ async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
     if let Ok(configured) = u32::try_from(pair.mirror.topics.replication_factor) {
         return configured;
     }
+
     let destination = pair.destination;
     if let Some((broker, connection)) = destination.brokers.first()
-        && let Ok(all) = describe_broker_configs(connection, *broker, destination.timeout).await
-        && let Some(entry) = all.get("default.replication.factor")
+        && let Ok(configs) = describe_broker_configs(connection, *broker, destination.timeout).await
+        && let Some(entry) = configs.get("default.replication.factor")
         && let Some(Ok(factor)) = entry.value.as_deref().map(str::parse::<u32>)
     {
         return factor;
@@ -268,12 +297,13 @@ async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
 fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<SurveyError> {
     let mut silent = BTreeMap::new();
     for (ends, connected) in [(copies, pair.destination), (sources, pair.source)] {
-        for (name, found) in ends {
-            if let Err(message) = found {
+        for (name, result) in ends {
+            if let Err(message) = result {
                 silent.insert(name, (message, &connected.tools));
             }
         }
     }
+
     let (name, (message, tools)) = silent.first_key_value()?;
     Some(SurveyError::new(
         format!(

@@ -59,11 +59,12 @@ impl Script {
                 .with_names(principal, options.admin_file.clone())
         };
         let mut commands = account.rights.commands(&named(options.principal.clone()));
-        let takeover = config.destination.takeover.as_ref();
-        // If the controllers' listener has no login, the brokers are anonymous there too, and have
-        // the right.
-        if let Some(takeover) = takeover.filter(|_| tools.side() == Side::Destination)
-            && takeover.security.principal() != "User:ANONYMOUS"
+
+        if tools.side() == Side::Destination
+&& let Some(takeover) = &config.destination.takeover
+// If the controllers' listener has no login, the brokers are anonymous there too, and
+// have the right.
+&& takeover.security.principal() != "User:ANONYMOUS"
         {
             let controllers = Endpoint {
                 security: &takeover.security,
@@ -71,10 +72,12 @@ impl Script {
             };
             let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.0], &["--cluster"]);
             let command = grant(named(None).with_login(controllers.secured()));
+            // The script already grants this right to our principal at the brokers.
             if command != grant(named(None)) {
                 commands.push(command);
             }
         }
+
         Self {
             side: tools.side().to_string(),
             is_complete: options.extras.drill && options.extras.failback && options.extras.switch,
@@ -103,18 +106,17 @@ impl fmt::Display for Script {
 
 fn accounts<'c>(config: &'c Config, extras: Extras, reached: &Reached<'_>) -> Vec<Account<'c>> {
     let version_of = |servers: &[Address]| -> Version {
-        let found = reached.iter().find(|(known, _)| known.servers == servers);
-        let version = found.map(|(_, connected)| observed::version(connected));
+        let cluster = reached.iter().find(|(known, _)| known.servers == servers);
+        let version = cluster.map(|(_, connected)| observed::version(connected));
         version.unwrap_or_default()
     };
     needed(config, extras, version_of)
 }
 
 fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r Connected> {
-    let wanted = (account.endpoint.servers, account.endpoint.security);
-    let mut all = reached.iter();
-    let found = all.find(|(known, _)| (known.servers, known.security) == wanted);
-    found.map(|(_, connected)| connected)
+    let mut clusters = reached.iter();
+    let (_, connected) = clusters.find(|(known, _)| known.has_same_login(account.endpoint))?;
+    Some(connected)
 }
 
 /// The scripts below the table of `check`. A cluster that lacks nothing gets none: with
@@ -130,6 +132,7 @@ pub(super) async fn lacking(
     if !has_findings && options.extras == Extras::default() {
         return scripts;
     }
+
     for account in accounts(config, options.extras, reached) {
         // With IAM there are no commands, and the rows name the missing rights.
         if !account.tools().has_iam()
@@ -168,9 +171,15 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
 pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     let mut reached = Vec::new();
     let mut notes = Vec::new();
-    let all = accounts(config, Extras::default(), &[]);
-    let tried = join_all(all.iter().map(|account| survey::connect(account.endpoint))).await;
-    for (account, outcome) in all.iter().zip(tried) {
+
+    let accounts_to_reach = accounts(config, Extras::default(), &[]);
+    let outcomes = join_all(
+        accounts_to_reach
+            .iter()
+            .map(|account| survey::connect(account.endpoint)),
+    )
+    .await;
+    for (account, outcome) in accounts_to_reach.iter().zip(outcomes) {
         match outcome {
             Ok(connected) => reached.push((account.endpoint, connected)),
             Err(error) => notes.push(format!(
@@ -180,8 +189,14 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
             )),
         }
     }
+
     let mut grants = printed(config, options, &reached).await;
-    join_all(reached.iter().map(|(_, one)| one.cluster.close())).await;
+    join_all(
+        reached
+            .iter()
+            .map(|(_, connected)| connected.cluster.close()),
+    )
+    .await;
     notes.append(&mut grants.notes);
     Grants { notes, ..grants }
 }
@@ -197,12 +212,14 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
         {
             continue;
         }
+
         let cluster = account.cluster();
         let commands = Script::new(config, &account, options).commands;
         if account.tools().has_iam() {
             notes.push(policy_note(&cluster, &commands));
             continue;
         }
+
         if let Some(connected) = connection(reached, &account) {
             if observed::has_no_authorizer(connected).await {
                 notes.push(format!("{cluster} has no authorizer and needs no commands"));
@@ -216,8 +233,10 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
                 ));
             }
         }
+
         scripts.push(commands.join("\n"));
     }
+
     Grants {
         script: scripts.join("\n\n"),
         notes,

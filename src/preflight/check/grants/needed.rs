@@ -86,14 +86,17 @@ pub(super) fn needed<'c>(
 ) -> Vec<Account<'c>> {
     let mut accounts = Vec::<Account<'c>>::new();
     let mut at_destination = Rights::default();
+
     for mirror in &config.mirrors {
         let endpoint = Endpoint::source(config, mirror);
-        let known = accounts.iter().position(|account| {
-            let known = account.endpoint;
-            (known.servers, known.security) == (endpoint.servers, endpoint.security)
-        });
-        let known = known.map(|place| accounts.remove(place).rights);
-        let mut at_source = known.unwrap_or_default();
+        let place = accounts
+            .iter()
+            .position(|account| account.endpoint.has_same_login(endpoint));
+        let mut at_source = match place {
+            Some(place) => accounts.remove(place).rights,
+            None => Rights::default(),
+        };
+
         let forth = Direction {
             config,
             mirror,
@@ -107,6 +110,7 @@ pub(super) fn needed<'c>(
         };
         forth.as_source(&mut at_source);
         forth.as_destination(&mut at_destination);
+
         if extras.failback {
             let back = Direction {
                 on_divergence: if extras.back_takes_over {
@@ -124,11 +128,13 @@ pub(super) fn needed<'c>(
                 add_takeovers(&mut at_source);
             }
         }
+
         accounts.push(Account {
             endpoint,
             rights: at_source,
         });
     }
+
     if config.destination.takeover.is_some() {
         add_takeovers(&mut at_destination);
     }
@@ -158,21 +164,25 @@ impl Direction<'_> {
         // The source may be a destination too, now or after a failback. Without this right it hides
         // its state topic.
         rights.add(Kind::Topic, &[self.state_topic()], &[READ, DESCRIBE]);
+
         let groups = self.groups();
         rights.add(Kind::Group, &groups, &[DESCRIBE]);
         if self.from == Version::Current {
             rights.add(Kind::Group, &groups, &[DESCRIBE_CONFIGS]);
         }
+
         // The ACLs and the SCRAM users of applications.
         rights.add_on_cluster(&[DESCRIBE]);
         if mirror.quotas.sync {
             rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
         }
+
         // The ACLs of the write fence, and the transactions that have no record yet.
         if self.extras.switch {
             rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
             rights.add_on_cluster(&[ALTER]);
         }
+
         if self.extras.drill {
             rights.add(Kind::Topic, &[of_drills()], ORIGINAL);
             rights.add(Kind::Topic, &[of_drills()], &[CREATE, WRITE, DELETE]);
@@ -192,6 +202,7 @@ impl Direction<'_> {
         rights.add(Kind::Topic, &topics, COPY);
         let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
         rights.add(Kind::Topic, &[self.state_topic()], &state);
+
         let rescue: Vec<Scope> = topics.iter().map(of_rescue_topics).collect();
         match (self.on_divergence, mirror.policy.rescue) {
             (OnDivergence::Fail, _) | (OnDivergence::Truncate, false) => {}
@@ -242,6 +253,7 @@ impl Direction<'_> {
         if mirror.quotas.sync {
             rights.add_on_cluster(&[ALTER_CONFIGS]);
         }
+
         if self.extras.drill {
             rights.add(Kind::Topic, &[of_drills()], COPY);
             rights.add(Kind::Group, &[of_drills()], &[READ]);
@@ -254,10 +266,10 @@ impl Direction<'_> {
 
     /// The groups whose offsets are copied.
     fn groups(&self) -> Vec<Scope> {
-        match self.mirror.groups.sync {
-            true => Scope::of_all(&self.mirror.groups.filter.include),
-            false => Vec::new(),
+        if !self.mirror.groups.sync {
+            return Vec::new();
         }
+        Scope::of_all(&self.mirror.groups.filter.include)
     }
 }
 

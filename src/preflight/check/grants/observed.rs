@@ -63,24 +63,27 @@ async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
     };
+
     let names: Vec<_> = examples(needed)
         .iter()
         .map(|name| connected.cluster.view().prefix().copy(name))
         .collect();
-    let found = allowed(&connection, &names, connected.timeout).await;
-    let mut found = found.unwrap_or_default();
+    let rights = allowed(&connection, &names, connected.timeout).await;
+    let mut rights = rights.unwrap_or_default();
+
     // A write fence hides Write, and no grant helps against it.
-    if found.values().any(|bits| lacks(*bits, WRITE)) {
+    if rights.values().any(|bits| lacks(*bits, WRITE)) {
         let like = rule(&"".into());
         let fences = acls::describe_acls_like(&connection, &like, true, connected.timeout).await;
         for fence in fences.unwrap_or_default() {
-            if let Some(bits) = found.get_mut(&fence.resource_name) {
+            if let Some(bits) = rights.get_mut(&fence.resource_name) {
                 *bits |= 1_i32 << WRITE.1;
             }
         }
     }
+
     names.iter().zip(needed).any(|(name, (_, operations))| {
-        let bits = found.get(name);
+        let bits = rights.get(name);
         bits.is_some_and(|bits| lacks_one(*bits, operations))
     })
 }
@@ -90,13 +93,15 @@ async fn lacks_on_groups(connected: &Connected, needed: &Needed<'_>) -> bool {
     if needed.is_empty() {
         return false;
     }
+
     let names = examples(needed);
     let describe = |connection| describe_groups(connection, &names, connected.timeout);
     let responses = connected.on_each_broker(describe).await.into_iter();
     let mut groups = responses.flat_map(|(_, groups)| groups.unwrap_or_default());
+
     let needs_read = |group: &str| {
-        let mut all = names.iter().zip(needed);
-        all.any(|(name, (_, operations))| **name == *group && operations.contains(&READ))
+        let mut scopes = names.iter().zip(needed);
+        scopes.any(|(name, (_, operations))| **name == *group && operations.contains(&READ))
     };
     groups.any(|group| match ErrorCode(group.error_code) {
         ErrorCode::GROUP_AUTHORIZATION_FAILED => true,
@@ -111,6 +116,7 @@ async fn lacks_on_cluster(connected: &Connected, needed: &Needed<'_>) -> bool {
     let Some((_, operations)) = needed.first() else {
         return false;
     };
+
     // Brokers show the operations only to a principal with Describe, which Alter implies.
     let needs_describe = operations.contains(&DESCRIBE) || operations.contains(&ALTER);
     connected

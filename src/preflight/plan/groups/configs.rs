@@ -23,25 +23,38 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
 async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
     let source = pair.source;
     let destination = pair.destination;
-    let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
+    let mirror = pair.mirror.name.as_str().into();
+    let records = pair.states.group_records(&mirror, |_| true);
     let copied = copied_configs(&records);
-    let wanted = |group: &str| pair.mirror.groups.filter.matches(group);
-    let more: Vec<Arc<str>> = copied.keys().cloned().collect();
-    let found = find_group_configs(&source.cluster, wanted, more.into_iter(), source.timeout).await;
-    let found = found.map_err(|error| format!("the source: {}", chain(&error)))?;
-    let mut found = found.unwrap_or_default();
-    found.retain(|group, values| {
+
+    let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
+    let copied_groups: Vec<Arc<str>> = copied.keys().cloned().collect();
+    let at_source = find_group_configs(
+        &source.cluster,
+        is_selected,
+        copied_groups.into_iter(),
+        source.timeout,
+    )
+    .await;
+    let at_source = at_source.map_err(|error| format!("the source: {}", chain(&error)))?;
+    let mut at_source = at_source.unwrap_or_default();
+    at_source.retain(|group, values| {
         copied.contains_key(group) || !values.as_ref().is_ok_and(|values| values.is_empty())
     });
-    let groups: Vec<Arc<str>> = found.keys().cloned().collect();
-    let here = read_group_configs(&destination.cluster, &groups, destination.timeout).await;
-    let here = here.map_err(|error| format!("the destination: {}", chain(&error)))?;
-    let claims = pair
-        .states
-        .group_config_claims(&pair.mirror.name.as_str().into());
+
+    let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
+    let at_destination =
+        read_group_configs(&destination.cluster, &groups, destination.timeout).await;
+    let at_destination =
+        at_destination.map_err(|error| format!("the destination: {}", chain(&error)))?;
+
+    let claims = pair.states.group_config_claims(&mirror);
     let mut rows = Vec::new();
-    for (group, values) in found {
-        match (values, here.as_ref().and_then(|here| here.get(&group))) {
+    for (group, values) in at_source {
+        let present = at_destination
+            .as_ref()
+            .and_then(|configs| configs.get(&group));
+        match (values, present) {
             (Err(refusal), _) => rows.push(unread(pair, source, &group, &refusal)),
             (_, Some(Err(refusal))) => rows.push(unread(pair, destination, &group, refusal)),
             (Ok(_), None) => {
@@ -49,13 +62,13 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
                     "the destination is older than Kafka 4.0 and has no configs of groups";
                 rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
-            (Ok(values), Some(Ok(here))) => {
+            (Ok(values), Some(Ok(present))) => {
                 let known = copied.get(&group).cloned().unwrap_or_default();
-                let changes = config_changes(&values, here, &known).into_iter();
-                let changes = changes.filter(|change| claims.allows(&group, change, here));
+                let changes = config_changes(&values, present, &known).into_iter();
+                let changes = changes.filter(|change| claims.allows(&group, change, present));
                 rows.extend(changes.map(|(key, value)| {
                     let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
-                    row.config_change(here.get(&key), value.as_deref())
+                    row.config_change(present.get(&key), value.as_deref())
                 }));
             }
         }
@@ -69,8 +82,10 @@ fn unread(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal
     if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
         return pair.row(WHAT, group, Action::Unknown).remark(message);
     }
+
     let command = connected
         .tools
         .grant(&["DescribeConfigs"], &["--group", group]);
-    (pair.row(WHAT, group, Action::Leave)).remark(format!("{message}; {command}"))
+    let row = pair.row(WHAT, group, Action::Leave);
+    row.remark(format!("{message}; {command}"))
 }

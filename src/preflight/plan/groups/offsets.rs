@@ -86,7 +86,9 @@ pub(super) async fn rows(
         shares,
         mut rows,
     } = at_source(pair, topics).await;
-    let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
+
+    let mirror = pair.mirror.name.as_str().into();
+    let records = pair.states.group_records(&mirror, |_| true);
     for (topic, ends) in inherited_topics(&records) {
         keep_lower(inherited.entry(topic).or_default(), &ends);
     }
@@ -95,14 +97,16 @@ pub(super) async fn rows(
     if groups.is_empty() && !any_goes_back {
         return rows;
     }
-    let wanted = |group: &str| any_goes_back || groups.contains_key(group);
-    let here = match at_destination(pair.destination, wanted).await {
+
+    let is_needed = |group: &str| any_goes_back || groups.contains_key(group);
+    let here = match at_destination(pair.destination, is_needed).await {
         Ok(here) => here,
         Err(message) => {
             rows.push(pair.note(WHAT, Action::Unknown, message));
             return rows;
         }
     };
+
     if !here.knows_shares {
         for group in shares {
             if groups.remove(&group).is_some() {
@@ -111,30 +115,15 @@ pub(super) async fn rows(
             }
         }
     }
+
     let mut here = here.groups;
     for offsets in here.values_mut().flat_map(|here| &mut here.offsets) {
         offsets.retain(|name, _| !deleted.contains(&name.topic));
     }
-    let there = |name: &&TopicPartition| {
-        let topic = pair.destination.metadata.topics.get(&name.topic);
-        !deleted.contains(&name.topic)
-            && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
-    };
-    let old = here
-        .values()
-        .flat_map(|here| &here.offsets)
-        .flat_map(BTreeMap::keys);
-    let old = old.filter(|name| inherited.contains_key(&name.topic));
-    let names = groups.values().flat_map(BTreeMap::keys).chain(old);
-    let mut copies: Vec<TopicPartition> = names.filter(there).cloned().collect();
-    copies.sort_unstable();
-    copies.dedup();
-    let (logs, silent) = logs(
-        &pair.destination.cluster,
-        copies.clone(),
-        pair.destination.timeout,
-    )
-    .await;
+
+    let copies = existing_copies(pair, &groups, &here, &inherited, deleted);
+    let destination = pair.destination;
+    let (logs, silent) = logs(&destination.cluster, copies.clone(), destination.timeout).await;
     for (leader, error) in silent {
         let message = format!(
             "ends of logs at destination broker {leader}: {}",
@@ -142,13 +131,16 @@ pub(super) async fn rows(
         );
         rows.push(pair.note(WHAT, Action::Unknown, message));
     }
+
     // Skip existing partitions whose log end is unknown.
     for offsets in groups.values_mut() {
         offsets.retain(|name, _| logs.contains_key(name) || copies.binary_search(name).is_err());
     }
+    // A group that only the destination has may still have to go back.
     for (group, _) in here.iter().filter(|(_, here)| here.offsets.is_ok()) {
         groups.entry(Arc::clone(group)).or_default();
     }
+
     let commits = Commits {
         records,
         inherited,
@@ -160,38 +152,70 @@ pub(super) async fn rows(
     rows
 }
 
+/// The sorted partitions whose ends matter: those with a commit at the source, and those of
+/// inherited topics with a commit at the destination. Each has a copy that `run` keeps.
+fn existing_copies(
+    pair: &Pair<'_>,
+    at_source: &BTreeMap<Arc<str>, Offsets>,
+    at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
+    inherited: &BTreeMap<Arc<str>, Ends>,
+    deleted: &BTreeSet<Arc<str>>,
+) -> Vec<TopicPartition> {
+    let has_copy = |name: &&TopicPartition| {
+        let topic = pair.destination.metadata.topics.get(&name.topic);
+        !deleted.contains(&name.topic)
+            && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
+    };
+    let of_inherited = at_destination
+        .values()
+        .flat_map(|group| &group.offsets)
+        .flat_map(BTreeMap::keys)
+        .filter(|name| inherited.contains_key(&name.topic));
+    let names = at_source
+        .values()
+        .flat_map(BTreeMap::keys)
+        .chain(of_inherited);
+
+    let mut copies: Vec<TopicPartition> = names.filter(has_copy).cloned().collect();
+    copies.sort_unstable();
+    copies.dedup();
+    copies
+}
+
 async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
     if !pair.mirror.groups.sync {
         return AtSource::default();
     }
+
     let connected = pair.source;
     let requests = connected.metadata.brokers.keys().map(async |broker| {
         let connection = connected.cluster.broker(*broker, Lane::Groups).await?;
-        let wanted = |group: &str| pair.mirror.groups.filter.matches(group);
-        read_groups(&connection, wanted, connected.timeout).await
+        let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
+        read_groups(&connection, is_selected, connected.timeout).await
     });
     let is_mirrored = |name: &TopicPartition| {
         let topic = topics.get(&name.topic);
         topic.is_some_and(|topic| topic.is_mirrored() && name.partition < topic.partitions)
     };
-    let mut found = AtSource::default();
+
+    let mut groups = AtSource::default();
     let brokers = connected.metadata.brokers.keys();
     for (broker, response) in brokers.zip(join_all(requests).await) {
         let response = match response {
             Ok(response) => response,
             Err(error) => {
                 let message = format!("groups of source broker {broker}: {}", chain(&error));
-                found.rows.push(pair.note(WHAT, Action::Unknown, message));
+                groups.rows.push(pair.note(WHAT, Action::Unknown, message));
                 continue;
             }
         };
-        found.shares.extend(response.shares);
+        groups.shares.extend(response.shares);
         for (group, offsets) in response.offsets {
             match offsets {
                 Ok(mut offsets) => {
                     offsets.retain(|name, _| is_mirrored(name));
                     if !offsets.is_empty() {
-                        found.offsets.insert(group, offsets);
+                        groups.offsets.insert(group, offsets);
                     }
                 }
                 Err(code) => {
@@ -201,12 +225,12 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                         remark = format!("{remark}; {command}");
                     }
                     let row = pair.row(WHAT, &*group, Action::Unknown);
-                    found.rows.push(row.remark(remark));
+                    groups.rows.push(row.remark(remark));
                 }
             }
         }
     }
-    found
+    groups
 }
 
 /// Groups at the destination.
@@ -219,36 +243,38 @@ struct AtDestination {
 
 async fn at_destination(
     connected: &Connected,
-    wanted: impl Fn(&str) -> bool + Sync,
+    is_needed: impl Fn(&str) -> bool + Sync,
 ) -> Result<AtDestination, String> {
     let requests = connected.metadata.brokers.keys().map(async |broker| {
-        let response = of_broker(connected, *broker, &wanted).await;
+        let response = of_broker(connected, *broker, &is_needed).await;
         response
             .map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))
     });
-    let mut found = AtDestination {
+
+    let mut merged = AtDestination {
         groups: BTreeMap::new(),
         knows_shares: true,
     };
     for response in join_all(requests).await {
         let response = response?;
-        found.groups.extend(response.groups);
-        found.knows_shares &= response.knows_shares;
+        merged.groups.extend(response.groups);
+        merged.knows_shares &= response.knows_shares;
     }
-    Ok(found)
+    Ok(merged)
 }
 
 async fn of_broker(
     connected: &Connected,
     broker: BrokerId,
-    wanted: impl Fn(&str) -> bool + Send,
+    is_needed: impl Fn(&str) -> bool + Send,
 ) -> Result<AtDestination, GroupCallError> {
     let connection = connected.cluster.broker(broker, Lane::Groups).await?;
     let listed = list_groups(&connection, connected.timeout).await?;
     let active = listed.iter().filter(|group| has_members(group));
     let active: BTreeSet<&str> = active.map(|group| group.group_id.as_str()).collect();
-    let found = read_groups(&connection, wanted, connected.timeout).await?;
-    let here = found.offsets.into_iter().map(|(group, offsets)| {
+
+    let response = read_groups(&connection, is_needed, connected.timeout).await?;
+    let here = response.offsets.into_iter().map(|(group, offsets)| {
         let has_members = active.contains(&*group);
         let here = DestinationGroup {
             has_members,
@@ -280,32 +306,36 @@ fn group_row(
         }
         None => &none,
     };
+
     let back = offsets
         .iter()
-        .filter(|(name, found)| commits.goes_back(group, name, found.offset));
+        .filter(|(name, commit)| commits.goes_back(group, name, commit.offset));
     let back: BTreeSet<&TopicPartition> = back.map(|(name, _)| name).collect();
+
     let mut committed = back.len();
-    let mut cut = 0_usize;
+    let mut limited = 0_usize;
     let mut ahead = 0_usize;
-    for (name, wanted) in source.iter().filter(|(name, _)| !back.contains(name)) {
+    for (name, at_source) in source.iter().filter(|(name, _)| !back.contains(name)) {
         let copy = commits.logs.get(name).cloned();
-        let log = copy.unwrap_or(wanted.offset..=wanted.offset);
-        let found = offsets.get(name);
-        let at = found.map(|found| found.offset);
-        let ours = at.filter(|at| commits.is_ours(group, name, *at));
-        match offset_verdict(wanted.offset, at, ours, &log) {
+        let log = copy.unwrap_or(at_source.offset..=at_source.offset);
+        let present = offsets.get(name);
+        let present_offset = present.map(|present| present.offset);
+        let own_offset =
+            present_offset.filter(|present_offset| commits.is_ours(group, name, *present_offset));
+        match offset_verdict(at_source.offset, present_offset, own_offset, &log) {
             OffsetVerdict::Commit { exact, .. } => {
                 committed += 1;
-                cut += usize::from(!exact);
+                limited += usize::from(!exact);
             }
             // An equal offset with other metadata is committed, too.
             OffsetVerdict::Equal => {
-                let is_exact = found.is_some_and(|found| found.offset == wanted.offset);
-                committed += usize::from(is_exact && found != Some(wanted));
+                let is_exact = present.is_some_and(|present| present.offset == at_source.offset);
+                committed += usize::from(is_exact && present != Some(at_source));
             }
             OffsetVerdict::Ahead => ahead += 1,
         }
     }
+
     let mut remarks = Vec::new();
     if !back.is_empty() {
         remarks.push(format!(
@@ -313,9 +343,9 @@ fn group_row(
             back.len()
         ));
     }
-    if cut > 0 {
+    if limited > 0 {
         remarks.push(format!(
-            "{cut} of them limited to the current end of the copies; they follow as the copies \
+            "{limited} of them limited to the current end of the copies; they follow as the copies \
              grow"
         ));
     }
@@ -324,6 +354,7 @@ fn group_row(
             "{ahead} offsets stay: they are higher at the destination"
         ));
     }
+
     let is_active = here.is_some_and(|here| here.has_members);
     match (committed, ahead) {
         (0, 0) => None,
