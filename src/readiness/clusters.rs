@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use tokio::time::timeout;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::acls::describe_acls;
-use truemirror_kafka::admin::describe_broker_configs;
 use truemirror_kafka::admin::quotas::describe_scram_users;
+use truemirror_kafka::admin::{Configs, describe_broker_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::membership::described::{DescribedMember, describe_members};
 use truemirror_kafka::offsets::OffsetKind;
@@ -19,6 +21,10 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::Depth;
 
+/// By topic: the high watermarks of its partitions.
+pub(crate) type TopicEnds = BTreeMap<Arc<str>, Ends>;
+
+/// Who may do what at a cluster.
 pub(crate) struct Access {
     /// `None` without an authorizer.
     pub(crate) acls: Option<BTreeSet<AclRule>>,
@@ -26,115 +32,129 @@ pub(crate) struct Access {
     pub(crate) users: Option<BTreeMap<Arc<str>, Vec<&'static str>>>,
 }
 
-pub(crate) struct Seen<'c> {
+/// What one inspection knows about a cluster.
+pub(crate) struct ClusterFacts<'c> {
     pub(crate) cluster: &'c Cluster,
     pub(crate) name: &'c str,
+    /// The time limit of each step that asks the cluster.
+    pub(crate) time_limit: Duration,
+    /// Whether the cluster has answered; `None` if it was not asked.
     pub(crate) answer: Option<Result<(), String>>,
-    /// All topics.
+    /// All topics; `None` if they are unknown.
     pub(crate) listing: Option<Arc<Metadata>>,
+    /// The processes of truemirror at this cluster; `None` if they are unknown.
     pub(crate) members: Option<Vec<DescribedMember>>,
     pub(crate) access: Result<Access, String>,
 }
 
-impl<'c> Seen<'c> {
+impl<'c> ClusterFacts<'c> {
+    /// `group` is that of truemirror's processes, if any should run at this cluster.
     pub(crate) async fn read(
         cluster: &'c Cluster,
         name: &'c str,
         group: Option<&Arc<str>>,
         depth: Depth,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Self {
-        let late = || format!("no response within {patience:?}");
-        let mut seen = Self {
+        let no_response = || format!("no response within {time_limit:?}");
+        let mut facts = Self {
             cluster,
             name,
+            time_limit,
             answer: None,
             listing: None,
             members: None,
-            access: Err(late()),
+            access: Err(no_response()),
         };
+
         let topics = match depth {
-            Depth::Names => return seen,
+            Depth::Names => return facts,
             Depth::Contact => Topics::Named(Vec::new()),
             Depth::Findings | Depth::Lag => Topics::All,
         };
-        let listing = timeout(patience, cluster.refresh(topics))
-            .await
-            .map_err(|_| late());
-        let listing =
-            listing.and_then(|listing| listing.map_err(|error| chain(&error).to_string()));
-        seen.answer = Some(listing.clone().map(drop));
-        let Ok(listing) = listing else { return seen };
-        let members = async {
-            seen.members = describe_members(cluster, group?).await;
-            Some(())
+        let listing = match timeout(time_limit, cluster.refresh(topics)).await {
+            Ok(response) => response.map_err(|error| chain(&error).to_string()),
+            Err(_) => Err(no_response()),
         };
-        let rights = async {
-            if depth > Depth::Contact {
-                seen.listing = Some(listing);
-                seen.access = access(cluster).await;
+        facts.answer = Some(listing.clone().map(drop));
+        let Ok(listing) = listing else {
+            return facts;
+        };
+
+        let reading_members = async {
+            if let Some(group) = group {
+                facts.members = describe_members(cluster, group).await;
             }
         };
-        // A late fact stays unknown.
-        timeout(patience, futures::future::join(members, rights))
+        let reading_access = async {
+            if depth > Depth::Contact {
+                facts.listing = Some(listing);
+                facts.access = read_access(cluster).await;
+            }
+        };
+        // A fact that does not arrive in time stays unknown.
+        timeout(time_limit, join(reading_members, reading_access))
             .await
             .ok();
-        seen
+        facts
     }
 
-    /// One offset of each partition. Leaves out a topic whose leaders do not respond.
-    pub(crate) async fn ends(
-        &self,
-        topics: &[Arc<str>],
-        kind: OffsetKind,
-        patience: Duration,
-    ) -> BTreeMap<Arc<str>, Ends> {
+    /// The id of a topic that the cluster has listed.
+    pub(crate) fn topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.listing.as_ref()?.id_of(topic)
+    }
+
+    /// True if the cluster has listed its topics, and this one is not among them.
+    pub(crate) fn lacks_topic(&self, topic: &str) -> bool {
+        self.listing.is_some() && self.topic_id(topic).is_none()
+    }
+
+    /// Leaves out a topic whose leaders do not respond.
+    pub(crate) async fn high_watermarks(&self, topics: &[Arc<str>]) -> TopicEnds {
         let Some(listing) = &self.listing else {
             return BTreeMap::new();
         };
-        timeout(patience, topic_ends(self.cluster, listing, topics, kind))
-            .await
-            .unwrap_or_default()
+        let reading = topic_ends(self.cluster, listing, topics, OffsetKind::HighWatermark);
+        timeout(self.time_limit, reading).await.unwrap_or_default()
     }
 
-    /// False if the cluster refuses a resource without ACLs. Brokers show that the key is set, but
-    /// can hide its value.
-    pub(crate) async fn may_allow_everyone(&self, patience: Duration) -> bool {
-        let reading = async {
-            let broker = *self.listing.as_ref()?.brokers.keys().next()?;
-            let connection = self.cluster.broker(broker, Lane::Control).await.ok()?;
-            let configs = describe_broker_configs(
-                &connection,
-                broker,
-                self.cluster.options().request_timeout,
-            )
-            .await
-            .ok()?;
-            Some(
-                configs
-                    .get("allow.everyone.if.no.acl.found")
-                    .is_some_and(|entry| entry.value.as_deref() != Some("false")),
-            )
+    /// False if the cluster surely refuses a resource without ACLs.
+    pub(crate) async fn may_allow_everyone(&self) -> bool {
+        let Ok(Some(configs)) = timeout(self.time_limit, self.read_broker_configs()).await else {
+            return true;
         };
-        timeout(patience, reading).await != Ok(Some(false))
+
+        // Brokers show that the key is set, but can hide its value.
+        let entry = configs.get("allow.everyone.if.no.acl.found");
+        entry.is_some_and(|entry| entry.value.as_deref() != Some("false"))
+    }
+
+    async fn read_broker_configs(&self) -> Option<Configs> {
+        let broker = *self.listing.as_ref()?.brokers.keys().next()?;
+        let connection = self.cluster.broker(broker, Lane::Control).await.ok()?;
+        let request_timeout = self.cluster.options().request_timeout;
+        describe_broker_configs(&connection, broker, request_timeout)
+            .await
+            .ok()
     }
 }
 
-async fn access(cluster: &Cluster) -> Result<Access, String> {
+async fn read_access(cluster: &Cluster) -> Result<Access, String> {
     if cluster.tools().has_iam() {
         return Err("IAM policies grant its rights".to_owned());
     }
-    let connection = cluster
-        .any(Lane::Control)
-        .await
-        .map_err(|error| chain(&error).to_string())?;
-    let limit = cluster.options().request_timeout;
-    let acls = match describe_acls(&connection, limit).await {
+
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let request_timeout = cluster.options().request_timeout;
+
+    let acls = match describe_acls(&connection, request_timeout).await {
+        Ok(acls) => Some(acls),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => None,
-        acls => Some(acls.map_err(|error| chain(&error).to_string())?),
+        Err(error) => return Err(chain(&error).to_string()),
     };
-    Ok(Access {
-        acls,
-        users: describe_scram_users(&connection, limit).await.ok(),
-    })
+    let users = describe_scram_users(&connection, request_timeout)
+        .await
+        .ok();
+    Ok(Access { acls, users })
 }

@@ -1,23 +1,21 @@
 //! The finding about a conflict: the last command of each site, and the records that only each
 //! cluster has.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use truemirror_coordinator::Earlier;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::commands::{Cause, Promotion};
-use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_kafka::offsets::OffsetKind;
 
-use crate::clusters::Seen;
-use crate::direction::{Direction, in_command, in_words};
+use crate::clusters::{ClusterFacts, TopicEnds};
+use crate::view::MirrorView;
+use crate::words::{in_command, in_words};
 use crate::{Finding, Severity};
 
-impl Direction<'_> {
+impl MirrorView<'_> {
     /// A conflict is about both mirrors, so only the verdict on the mirror of this site has it.
-    pub(crate) async fn of_conflict(&self) -> Option<Finding> {
+    pub(crate) async fn conflict_finding(&self) -> Option<Finding> {
         let (pairing, plan) = self.pairing.zip(self.plan)?;
         if !self.is_local || self.conflicts.is_empty() {
             return None;
@@ -29,10 +27,8 @@ impl Direction<'_> {
         let destination_command = planned().filter_map(|topic| topic.destination_command);
 
         let (at_source, at_destination) = tokio::join!(
-            self.source
-                .ends(&topics, OffsetKind::HighWatermark, self.patience),
-            self.destination
-                .ends(&topics, OffsetKind::HighWatermark, self.patience),
+            self.source.high_watermarks(&topics),
+            self.destination.high_watermarks(&topics),
         );
         let mut sites = [
             self.describe_site(self.source, last_command(source_command), &at_source),
@@ -55,12 +51,7 @@ impl Direction<'_> {
         Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
     }
 
-    fn describe_site(
-        &self,
-        site: &Seen<'_>,
-        command: String,
-        ends: &BTreeMap<Arc<str>, Ends>,
-    ) -> String {
+    fn describe_site(&self, site: &ClusterFacts<'_>, command: String, ends: &TopicEnds) -> String {
         let name = site.name;
         match self.own_offsets(site, ends) {
             Some(0) => format!("{name}: {command}; no record is only there"),
@@ -74,16 +65,12 @@ impl Direction<'_> {
 
     /// The offsets of one cluster behind the last offsets that both are known to share. Control
     /// records count too.
-    fn own_offsets(&self, site: &Seen<'_>, ends: &BTreeMap<Arc<str>, Ends>) -> Option<i64> {
+    fn own_offsets(&self, site: &ClusterFacts<'_>, ends: &TopicEnds) -> Option<i64> {
         let destination_id = self.destination.cluster.cluster_id();
         let earlier = Earlier {
             mirror: self.mirror,
             here: self.states,
-            there: self.other_states.zip(destination_id.as_ref()),
-        };
-        let id_at = |seen: &Seen<'_>, name: &str| {
-            let listing = seen.listing.as_ref();
-            listing.and_then(|all| all.id_of(name)).unwrap_or_default()
+            there: self.pair_states.zip(destination_id.as_ref()),
         };
 
         let mut count = 0_i64;
@@ -95,8 +82,8 @@ impl Direction<'_> {
             let partitions = i32::try_from(ends.len()).ok()?;
             let shared = earlier.shared(
                 name,
-                id_at(self.source, name),
-                id_at(self.destination, name),
+                self.source.topic_id(name).unwrap_or_default(),
+                self.destination.topic_id(name).unwrap_or_default(),
                 partitions,
             );
 

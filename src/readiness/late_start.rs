@@ -7,70 +7,66 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::read_groups;
+use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, read_groups};
 
-use crate::direction::{Direction, in_words};
+use crate::clusters::ClusterFacts;
 use crate::verdict::{Finding, Severity};
+use crate::view::MirrorView;
+use crate::words::in_words;
 
-impl Direction<'_> {
-    pub(crate) async fn of_late_start(&self, used: &BTreeSet<Arc<str>>) -> Option<Finding> {
+impl MirrorView<'_> {
+    pub(crate) async fn late_start_finding(&self, moving: &BTreeSet<Arc<str>>) -> Option<Finding> {
         let mut notes = self.states.late_starts(self.mirror);
-        notes.retain(|name, note| used.contains(name) && !note.first_offsets.is_empty());
-        notes.first_key_value()?;
-        // The copy of such a commit stands at the start.
-        let has_source = self.source.listing.is_some();
-        let seen = if has_source {
-            self.source
-        } else {
-            self.destination
-        };
-        let filter = &self.inspector.mirror.groups.filter;
-        let mut reads = Vec::new();
-        for broker in seen.listing.as_ref()?.brokers.keys() {
-            reads.push(timeout(self.patience, async move {
-                let connection = seen.cluster.broker(*broker, Lane::Groups).await.ok()?;
-                read_groups(
-                    &connection,
-                    |group| filter.matches(group),
-                    seen.cluster.options().request_timeout,
-                )
-                .await
-                .ok()
-            }));
+        notes.retain(|name, note| moving.contains(name) && !note.first_offsets.is_empty());
+        if notes.is_empty() {
+            return None;
         }
+
+        let (side, cluster) = match (&self.source.listing, &self.destination.listing) {
+            (Some(_), _) => (Side::Source, self.source),
+            (None, Some(_)) => (Side::Destination, self.destination),
+            (None, None) => return None,
+        };
+        let Some(responses) = self.read_copied_groups(cluster).await else {
+            let name = cluster.name;
+            let text = format!(
+                "{name} does not say which groups stand in front of the start of the copies"
+            );
+            return Some(Finding::new(
+                Severity::Note,
+                Code::LateStart,
+                text,
+                "repeat the command",
+            ));
+        };
+
         let mut groups = BTreeSet::new();
         let mut topics = BTreeSet::new();
-        for found in join_all(reads).await {
-            let Ok(Some(found)) = found else {
-                let text = format!(
-                    "{} does not say which groups stand in front of the start of the copies",
-                    seen.name
-                );
-                return Some(Finding::new(
-                    Severity::Note,
-                    Code::LateStart,
-                    text,
-                    "repeat the command",
-                ));
-            };
-            for (group, offsets) in found.offsets {
-                for (name, commit) in offsets.into_iter().flatten() {
-                    let [original, copy] = [self.source, self.destination]
-                        .map(|seen| seen.cluster.leaders().topic_id(&name.topic));
-                    let start = notes
-                        .get(&name.topic)
-                        .map_or(0, |note| note.first_offset(name.partition, original, copy));
-                    if start > 0 && (commit.offset < start || !has_source && commit.offset == start)
-                    {
-                        groups.insert(in_prose(&group));
-                        topics.insert(name.topic);
-                    }
+        for (group, offsets) in responses.into_iter().flat_map(|response| response.offsets) {
+            for (partition, commit) in offsets.into_iter().flatten() {
+                let Some(note) = notes.get(&partition.topic) else {
+                    continue;
+                };
+                let original = self.source.cluster.leaders().topic_id(&partition.topic);
+                let copy = self
+                    .destination
+                    .cluster
+                    .leaders()
+                    .topic_id(&partition.topic);
+                let copy_start = note.first_offset(partition.partition, original, copy);
+                if can_skip_records(side, commit.offset, copy_start) {
+                    groups.insert(in_prose(&group));
+                    topics.insert(partition.topic);
                 }
             }
         }
-        groups.first()?;
+        if groups.is_empty() {
+            return None;
+        }
+
         let groups = abridged(&Vec::from_iter(groups), 20);
         let topics = Vec::from_iter(topics);
         let text = format!(
@@ -78,14 +74,61 @@ impl Direction<'_> {
             in_words(&topics),
             self.destination.name
         );
-        Some(
-            Finding::new(
-                Severity::Task,
-                Code::LateStart,
-                text,
-                format!("let them catch up at {}, or delete them", self.source.name),
-            )
-            .about(topics),
-        )
+        let remedy = format!("let them catch up at {}, or delete them", self.source.name);
+        Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
+    }
+
+    /// The commits of the groups that the mirror copies; `None` unless every broker responds.
+    async fn read_copied_groups(&self, facts: &ClusterFacts<'_>) -> Option<Vec<BrokerGroups>> {
+        let filter = &self.inspector.mirror.groups.filter;
+        let mut reads = Vec::new();
+        for broker in facts.listing.as_ref()?.brokers.keys() {
+            reads.push(timeout(facts.time_limit, async move {
+                let connection = facts.cluster.broker(*broker, Lane::Groups).await.ok()?;
+                let request_timeout = facts.cluster.options().request_timeout;
+                read_groups(&connection, |group| filter.matches(group), request_timeout)
+                    .await
+                    .ok()
+            }));
+        }
+
+        let responses = join_all(reads).await;
+        responses
+            .into_iter()
+            .map(|response| response.ok().flatten())
+            .collect()
+    }
+}
+
+/// True if a group with this commit at this side may need records in front of the copy.
+fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
+    let is_in_front = match side {
+        Side::Source => committed < copy_start,
+        // The copy of a commit in front of the start stands at the start.
+        Side::Destination => committed <= copy_start,
+    };
+    copy_start > 0 && is_in_front
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_at_the_start_is_in_doubt_only_without_the_source() {
+        let cases = [
+            (Side::Source, 99, 100, true),
+            (Side::Source, 100, 100, false),
+            (Side::Destination, 100, 100, true),
+            (Side::Destination, 101, 100, false),
+            (Side::Destination, 0, 0, false),
+        ];
+        for (side, committed, copy_start, expected) in cases {
+            assert_eq!(
+                can_skip_records(side, committed, copy_start),
+                expected,
+                "{side} {committed}"
+            );
+        }
     }
 }

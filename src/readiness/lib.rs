@@ -5,10 +5,11 @@
 //! The verdict follows from both clusters and their state topics alone. So each process of either
 //! site, and a command without any process, gives the same verdict.
 
+mod causes;
 mod clusters;
 mod conflict;
-mod direction;
 mod foreign_writes;
+mod lag;
 mod late_start;
 mod mirror;
 mod processes;
@@ -16,25 +17,27 @@ mod rights;
 mod tasks;
 mod topics;
 mod verdict;
+mod view;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use truemirror_config::{Config, Mirror, NamePatterns};
+use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failback::snapshot::Direction as Side;
-use truemirror_domain::side::BySide;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-use self::clusters::Seen;
-use self::direction::Direction;
+use self::clusters::ClusterFacts;
 pub use self::processes::{blocked_command, blocked_stop};
 pub use self::verdict::{ClusterState, Finding, Process, Report, Severity, Verdict};
+use self::view::MirrorView;
 
 /// How much an inspection asks the clusters. Each depth includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,23 +51,27 @@ pub enum Depth {
 }
 
 impl Depth {
-    const ALL: [Self; 4] = [Self::Names, Self::Contact, Self::Findings, Self::Lag];
-
+    /// An unknown number asks for the whole inspection.
     pub fn of(request: &DescribeReadinessRequest) -> Self {
-        (0..)
-            .zip(Self::ALL)
-            .find(|(number, _)| *number == request.depth)
-            .map_or(Self::Lag, |(_, depth)| depth)
+        match request.depth {
+            0 => Self::Names,
+            1 => Self::Contact,
+            2 => Self::Findings,
+            _ => Self::Lag,
+        }
     }
 
-    pub fn request(self, mirror: Option<&str>, patience: Duration) -> DescribeReadinessRequest {
+    pub fn request(self, mirror: Option<&str>, time_limit: Duration) -> DescribeReadinessRequest {
+        let depth = match self {
+            Self::Names => 0,
+            Self::Contact => 1,
+            Self::Findings => 2,
+            Self::Lag => 3,
+        };
         DescribeReadinessRequest {
             mirror_names: mirror.map(Arc::from).into_iter().collect(),
-            depth: (0..)
-                .zip(Self::ALL)
-                .find(|(_, depth)| *depth == self)
-                .map_or(0, |(number, _)| number),
-            patience_ms: patience.as_millis().try_into().unwrap_or(i32::MAX),
+            depth,
+            patience_ms: time_limit.as_millis().try_into().unwrap_or(i32::MAX),
             ..DescribeReadinessRequest::default()
         }
     }
@@ -73,15 +80,20 @@ impl Depth {
 /// Inspects one mirror and its pair.
 pub struct Inspector {
     mirror: Mirror,
-    ignored_principals: NamePatterns,
+    /// The Kafka group of truemirror's processes.
     group: Arc<str>,
     state_topic: String,
-    /// These have the source first.
-    names: BySide<String>,
-    clusters: [Cluster; 2],
+    cluster_names: BySide<String>,
+    clusters: BySide<Cluster>,
     states: ReadModel,
     selector: TopicSelector,
     pairing: Option<Arc<Pairing>>,
+}
+
+/// The plans of both mirrors of a pair, from the same listings.
+struct Plans {
+    local: Plan,
+    pair: Plan,
 }
 
 impl Inspector {
@@ -89,19 +101,18 @@ impl Inspector {
     pub fn new(
         config: &Config,
         mirror: &Mirror,
-        clusters: [&Cluster; 2],
-        (states, upstream): (&ReadModel, &Upstream),
+        clusters: BySide<&Cluster>,
+        states: &ReadModel,
+        upstream: &Upstream,
         pairing: Option<Arc<Pairing>>,
     ) -> Self {
-        let [_, destination] = clusters;
+        let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
         Self {
-            selector: TopicSelector::new(&mirror.name, &mirror.topics.filter)
-                .with_origins(upstream, destination),
+            selector: selector.with_origins(upstream, clusters.destination),
             mirror: mirror.clone(),
-            ignored_principals: mirror.acls.ignore_principals.clone(),
             group: config.group.id.as_str().into(),
             state_topic: config.state.topic.clone(),
-            names: config.cluster_names(mirror),
+            cluster_names: config.cluster_names(mirror),
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
             pairing,
@@ -109,105 +120,121 @@ impl Inspector {
     }
 
     /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at
-    /// most `patience`.
+    /// most `time_limit`.
     #[truemirror_host::boxed]
-    pub async fn inspect(&self, depth: Depth, patience: Duration) -> Vec<Verdict> {
-        let [source, destination] = &self.clusters;
-        let BySide {
-            source: from,
-            destination: to,
-        } = &self.names;
-        let (source, destination) = tokio::join!(
-            Seen::read(
-                source,
-                from,
-                self.pairing.as_ref().map(|_| &self.group),
-                depth,
-                patience
-            ),
-            Seen::read(destination, to, Some(&self.group), depth, patience),
-        );
-        let mirror = Arc::from(self.mirror.name.as_str());
+    pub async fn inspect(&self, depth: Depth, time_limit: Duration) -> Vec<Verdict> {
+        let facts = self.read_clusters(depth, time_limit).await;
+
         let pairing = self.pairing.as_deref();
         let reversed = pairing.map(Pairing::reversed);
-
-        let mut plan = None;
-        let mut plan_of_pair = None;
-        if let (Some(pairing), Some(reversed)) = (pairing, &reversed) {
-            let listings = pairing.list(source.listing.as_deref(), destination.listing.as_deref());
-            let listings = timeout(patience, listings).await;
-            let listings = listings.unwrap_or_else(|_| {
-                pairing.list_names(source.listing.as_deref(), destination.listing.as_deref())
-            });
-            plan = Some(pairing.plan_by(&listings));
-            plan_of_pair = Some(reversed.plan_by(&listings.reversed()));
-        }
-
-        let mut sides = self.sides(&mirror, plan.as_ref());
-        sides.retain(|name, _| {
-            [&source, &destination].iter().any(|seen| {
-                seen.listing
-                    .as_ref()
-                    .is_none_or(|all| all.id_of(name).is_some())
-            })
-        });
-        let at = |side| {
-            let found = sides.iter().filter(|(_, found)| **found == side);
-            found
-                .map(|(name, _)| Arc::clone(name))
-                .collect::<BTreeSet<_>>()
+        let plans = match pairing.zip(reversed.as_ref()) {
+            Some((pairing, reversed)) => {
+                Some(plan_both(pairing, reversed, &facts, time_limit).await)
+            }
+            None => None,
         };
-        let here = at(Side::Source);
-        let there = at(Side::Destination);
-        let conflicts = at(Side::Conflict);
+        let plan = plans.as_ref().map(|plans| &plans.local);
 
-        let forth = Direction {
+        let mirror = Arc::from(self.mirror.name.as_str());
+        let mut directions = self.directions(&mirror, plan);
+        directions.retain(|name, _| {
+            !facts.source.lacks_topic(name) || !facts.destination.lacks_topic(name)
+        });
+        let topics_at = |direction: Direction| -> BTreeSet<Arc<str>> {
+            let topics = directions
+                .iter()
+                .filter(|(_, of_topic)| **of_topic == direction);
+            topics.map(|(name, _)| Arc::clone(name)).collect()
+        };
+
+        let local = MirrorView {
             inspector: self,
             mirror: &mirror,
             is_local: true,
             states: &self.states,
+            pair_states: reversed.as_ref().map(Pairing::states),
             pairing,
-            plan: plan.as_ref(),
-            conflicts: &conflicts,
-            other_states: reversed.as_ref().map(Pairing::states),
-            source: &source,
-            destination: &destination,
-            active: &here,
-            moved: there.len(),
-            patience,
+            plan,
+            source: &facts.source,
+            destination: &facts.destination,
+            active_at_source: &topics_at(Direction::Source),
+            active_at_destination: &topics_at(Direction::Destination),
+            conflicts: &topics_at(Direction::Conflict),
         };
-        let mut verdicts = vec![forth.verdict(depth).await];
-        if let Some(pairing) = &reversed {
-            let back = Direction {
-                mirror: &pairing.names.mirror,
+        let mut verdicts = vec![local.verdict(depth).await];
+
+        if let Some(reversed) = &reversed {
+            let pair = MirrorView {
+                mirror: &reversed.names.mirror,
                 is_local: false,
-                states: pairing.states(),
-                pairing: Some(pairing),
-                plan: plan_of_pair.as_ref(),
-                other_states: Some(&self.states),
-                source: &destination,
-                destination: &source,
-                active: &there,
-                moved: here.len(),
-                ..forth
+                states: reversed.states(),
+                pair_states: Some(local.states),
+                pairing: Some(reversed),
+                plan: plans.as_ref().map(|plans| &plans.pair),
+                source: local.destination,
+                destination: local.source,
+                active_at_source: local.active_at_destination,
+                active_at_destination: local.active_at_source,
+                ..local
             };
-            verdicts.push(back.verdict(depth).await);
+            verdicts.push(pair.verdict(depth).await);
         }
         verdicts
     }
 
+    async fn read_clusters(&self, depth: Depth, time_limit: Duration) -> BySide<ClusterFacts<'_>> {
+        // Only a pair has processes beside the source.
+        let source_group = self.pairing.is_some().then_some(&self.group);
+        let read = |side: Side, group| {
+            ClusterFacts::read(
+                &self.clusters[side],
+                &self.cluster_names[side],
+                group,
+                depth,
+                time_limit,
+            )
+        };
+
+        let (source, destination) = tokio::join!(
+            read(Side::Source, source_group),
+            read(Side::Destination, Some(&self.group)),
+        );
+        BySide {
+            source,
+            destination,
+        }
+    }
+
     /// The cluster that clients use for each topic. Without a pair, only a stop moves them.
-    fn sides(&self, mirror: &Arc<str>, plan: Option<&Plan>) -> BTreeMap<Arc<str>, Side> {
+    fn directions(&self, mirror: &Arc<str>, plan: Option<&Plan>) -> BTreeMap<Arc<str>, Direction> {
         if let Some(plan) = plan {
             let topics = plan.topics.iter();
             return topics
                 .map(|(name, topic)| (Arc::clone(name), topic.direction))
                 .collect();
         }
+
         self.states
             .pick_topics(mirror, |topic| match topic.desired {
-                DesiredState::Stopped => Some(Side::Destination),
-                DesiredState::Mirroring | DesiredState::Paused => Some(Side::Source),
+                DesiredState::Stopped => Some(Direction::Destination),
+                DesiredState::Mirroring | DesiredState::Paused => Some(Direction::Source),
             })
+    }
+}
+
+async fn plan_both(
+    pairing: &Pairing,
+    reversed: &Pairing,
+    facts: &BySide<ClusterFacts<'_>>,
+    time_limit: Duration,
+) -> Plans {
+    let source = facts.source.listing.as_deref();
+    let destination = facts.destination.listing.as_deref();
+    let listings = timeout(time_limit, pairing.list(source, destination)).await;
+    let listings = listings.unwrap_or_else(|_| pairing.list_names(source, destination));
+
+    Plans {
+        local: pairing.plan_by(&listings),
+        pair: reversed.plan_by(&listings.reversed()),
     }
 }

@@ -7,65 +7,72 @@ use std::sync::Arc;
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failback::snapshot::{Direction as Side, Link};
+use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::another_source;
-use truemirror_kafka::offsets::OffsetKind;
 
-use crate::Severity::{Note as Unchecked, Obstacle, Task, Wait};
-use crate::clusters::Seen;
-use crate::direction::{Direction, in_words, sum};
+use crate::Severity::{Note, Obstacle, Task, Wait};
+use crate::clusters::{ClusterFacts, TopicEnds};
+use crate::lag::Logs;
+use crate::view::MirrorView;
+use crate::words::in_words;
 use crate::{ClusterState, Depth, Finding, Verdict};
 
-impl Direction<'_> {
+const ACCEPT_NEW_CLUSTER: &str =
+    "if the cluster was built anew, fail its topics over first, and then set its cluster_id";
+
+impl MirrorView<'_> {
     #[truemirror_host::boxed]
     pub(crate) async fn verdict(&self, depth: Depth) -> Verdict {
-        let state = |seen: &Seen<'_>, active_topics| ClusterState {
-            name: seen.name.to_owned(),
-            answers: seen.answer.as_ref().map(Result::is_ok),
-            active_topics,
+        let state = |cluster: &ClusterFacts<'_>, active: &BTreeSet<Arc<str>>| ClusterState {
+            name: cluster.name.to_owned(),
+            answers: cluster.answer.as_ref().map(Result::is_ok),
+            active_topics: active.len() + self.conflicts.len(),
         };
         let mut verdict = Verdict {
             mirror: self.mirror.to_string(),
             pair: self.pairing.map(|pairing| pairing.names.pair.to_string()),
             is_local: self.is_local,
-            source: state(self.source, self.active.len() + self.conflicts.len()),
-            destination: state(self.destination, self.moved + self.conflicts.len()),
+            source: state(self.source, self.active_at_source),
+            destination: state(self.destination, self.active_at_destination),
             processes: self.processes(),
             ..Verdict::default()
         };
         if depth < Depth::Findings {
             return verdict;
         }
-        let mut findings = self.of_clusters(&verdict);
-        findings.extend(self.of_processes());
-        findings.extend(self.of_conflict().await);
-        if let Some(finding) = self.other_prefix() {
+
+        let mut findings = self.cluster_findings(&verdict);
+        findings.extend(self.pair_findings());
+        findings.extend(self.running_switch());
+        findings.extend(self.process_findings());
+        findings.extend(self.conflict_finding().await);
+
+        // The records of a silent destination would be old.
+        let knows_destination = self.destination.listing.is_some();
+        if let Some(finding) = self.changed_prefix() {
             findings.push(finding);
-        } else if self.destination.listing.is_some() && self.other_source().is_none() {
-            // The records of a silent destination would be old.
-            let (of_topics, used) = self.of_topics().await;
-            findings.extend(of_topics);
-            findings.extend(self.of_lag(&used, depth, &mut verdict).await);
-            findings.extend(self.of_rights(&used).await);
-            findings.extend(self.of_tasks().await);
-            findings.extend(self.of_late_start(&used).await);
-            verdict.topics = used.iter().map(ToString::to_string).collect();
+        } else if knows_destination && self.other_source().is_none() {
+            let (topic_findings, moving) = self.topic_findings().await;
+            findings.extend(topic_findings);
+            findings.extend(self.compare_ends(&moving, depth, &mut verdict).await);
+            findings.extend(self.rights_findings(&moving).await);
+            findings.extend(self.task_findings().await);
+            findings.extend(self.late_start_finding(&moving).await);
+            verdict.topics = moving.iter().map(ToString::to_string).collect();
         }
+
         findings.sort_by_key(|finding| finding.severity);
-        Verdict {
-            findings,
-            ..verdict
-        }
+        verdict.findings = findings;
+        verdict
     }
 
-    fn other_prefix(&self) -> Option<Finding> {
-        let text = self.states.other_prefix(
-            self.mirror,
-            self.source.cluster.view().prefix(),
-            self.source.listing.as_ref()?,
-        )?;
+    fn changed_prefix(&self) -> Option<Finding> {
+        let listing = self.source.listing.as_ref()?;
+        let text =
+            self.states
+                .other_prefix(self.mirror, self.source.cluster.view().prefix(), listing)?;
         Some(Finding::new(
             Obstacle,
             Code::PrefixChanged,
@@ -74,198 +81,164 @@ impl Direction<'_> {
         ))
     }
 
+    /// Says why the source is not the cluster that this site's mirror expects.
     fn other_source(&self) -> Option<String> {
-        let found = self
-            .source
-            .listing
-            .as_ref()?
-            .cluster_id
-            .as_deref()
-            .filter(|_| self.is_local)?;
-        let begun_with = self
+        if !self.is_local {
+            return None;
+        }
+
+        let cluster_id = self.source.listing.as_ref()?.cluster_id.as_deref()?;
+        let configured_id = self.inspector.mirror.source.cluster_id.as_deref();
+        let recorded_id = self
             .states
             .mirror(self.mirror)
-            .map(|record| record.source_cluster_id)
-            .filter(|id| !id.is_empty());
-        another_source(
-            found,
-            self.inspector.mirror.source.cluster_id.as_deref(),
-            begun_with.as_deref(),
-        )
+            .map(|record| record.source_cluster_id);
+        let recorded_id = recorded_id.as_deref().filter(|id| !id.is_empty());
+        another_source(cluster_id, configured_id, recorded_id)
     }
 
-    fn of_clusters(&self, verdict: &Verdict) -> Vec<Finding> {
-        const ACCEPT: &str = "if the cluster was built anew, fail its topics over first, and then \
-                              set its cluster_id";
-        let mut findings = Vec::from_iter(self.other_source().map(|text| {
+    fn cluster_findings(&self, verdict: &Verdict) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if let Some(text) = self.other_source() {
             let id = self.source.cluster.cluster_id().unwrap_or_default();
-            Finding::new(
+            let remedy = format!("{ACCEPT_NEW_CLUSTER} = \"{id}\"");
+            findings.push(Finding::new(
                 Obstacle,
                 Code::OtherSourceCluster,
                 text,
-                format!("{ACCEPT} = \"{id}\""),
-            )
-        }));
-        let source = self.source.name;
-        let destination = self.destination.name;
-        for (seen, remedy) in [
-            (
-                self.source,
-                format!(
-                    "bring {source} back, or move the clients without its last records: \
-                     truemirror failover {}",
-                    verdict.flags_for_all()
-                ),
-            ),
-            (
-                self.destination,
-                format!(
-                    "bring {destination} back; until then the clients of {source} have no standby"
-                ),
-            ),
-        ] {
-            if let Some(Err(error)) = seen.answer.as_ref().filter(|_| {
-                if seen.cluster.is_replaced() {
-                    self.is_local
-                } else {
-                    self.leads()
-                }
-            }) {
-                findings.push(match seen.cluster.is_replaced() {
-                    true => Finding::new(
-                        Obstacle,
-                        Code::OtherSourceCluster,
-                        format!("another cluster answers in place of {}: {error}", seen.name),
-                        ACCEPT,
-                    ),
-                    false => Finding::new(
-                        Obstacle,
-                        Code::ClusterSilent,
-                        format!("{} does not answer: {error}", seen.name),
-                        remedy,
-                    ),
-                });
-            }
-        }
-        if let Some(pairing) = self
-            .pairing
-            .filter(|_| self.is_local && self.source.listing.is_some())
-        {
-            let link = pairing.link();
-            let policy = self.inspector.mirror.policy.on_divergence;
-            // Without the other state topic, the clients can have moved to the source unnoticed.
-            let severity = if link == Link::Unreadable && !self.leads() {
-                Obstacle
-            } else {
-                Task
-            };
-            findings.extend(
-                pairing
-                    .names
-                    .fault(link)
-                    .map(|(text, remedy)| Finding::new(severity, Code::PairBroken, text, remedy)),
-            );
-            let settings = self.plan.map(Plan::cluster_settings);
-            if settings == Some(Side::Open) && !self.active.is_empty() && self.moved > 0 {
-                findings.push(Finding::new(
-                    Unchecked,
-                    Code::PairBroken,
-                    "both clusters have had clients since the first start, so neither mirror \
-                     copies quotas and configs of groups",
-                    "change them at both clusters, until a switch of all topics names the active \
-                     cluster",
-                ));
-            }
-            if link == Link::Mutual && policy == OnDivergence::Fail {
-                let text = format!(
-                    "mirror {} does not repair {destination} after an unplanned failover",
-                    self.mirror
-                );
-                findings.push(Finding::new(
-                    Unchecked,
-                    Code::PairBroken,
-                    text,
-                    "set on_divergence = \"recreate\" or \"truncate\" in its [mirror.policy]",
-                ));
-            }
-        }
-        if let Some(words) = self
-            .states
-            .switch(self.mirror)
-            .and_then(|switch| switch.words())
-        {
-            findings.push(Finding::new(
-                Wait,
-                Code::SwitchRuns,
-                words,
-                "wait for its end, and start no client at the destination before",
+                remedy,
             ));
         }
+
+        let source = self.source.name;
+        let remedy = format!(
+            "bring {source} back, or move the clients without its last records: truemirror \
+             failover {}",
+            verdict.flags_for_all()
+        );
+        findings.extend(self.unanswered(self.source, remedy));
+
+        let destination = self.destination.name;
+        let remedy =
+            format!("bring {destination} back; until then the clients of {source} have no standby");
+        findings.extend(self.unanswered(self.destination, remedy));
         findings
+    }
+
+    /// The finding about a cluster that has not answered. Only one verdict of a pair has it.
+    fn unanswered(&self, facts: &ClusterFacts<'_>, remedy: String) -> Option<Finding> {
+        let Some(Err(error)) = &facts.answer else {
+            return None;
+        };
+        let name = facts.name;
+
+        if facts.cluster.is_replaced() {
+            let text = format!("another cluster answers in place of {name}: {error}");
+            let finding =
+                Finding::new(Obstacle, Code::OtherSourceCluster, text, ACCEPT_NEW_CLUSTER);
+            return self.is_local.then_some(finding);
+        }
+
+        let text = format!("{name} does not answer: {error}");
+        let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
+        self.leads().then_some(finding)
+    }
+
+    fn pair_findings(&self) -> Vec<Finding> {
+        let pairing = match self.pairing {
+            Some(pairing) if self.is_local && self.source.listing.is_some() => pairing,
+            _ => return Vec::new(),
+        };
+        let mut findings = Vec::new();
+
+        let link = pairing.link();
+        if let Some((text, remedy)) = pairing.names.fault(link) {
+            // Without the other state topic, the clients can have moved to the source unnoticed.
+            let may_have_moved = link == Link::Unreadable && !self.leads();
+            let severity = if may_have_moved { Obstacle } else { Task };
+            findings.push(Finding::new(severity, Code::PairBroken, text, remedy));
+        }
+
+        let both_have_clients =
+            !self.active_at_source.is_empty() && !self.active_at_destination.is_empty();
+        if both_have_clients && self.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
+            let text = "both clusters have had clients since the first start, so neither mirror \
+                        copies quotas and configs of groups";
+            let remedy = "change them at both clusters, until a switch of all topics names the \
+                          active cluster";
+            findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
+        }
+
+        let policy = self.inspector.mirror.policy.on_divergence;
+        if link == Link::Mutual && policy == OnDivergence::Fail {
+            let text = format!(
+                "mirror {} does not repair {} after an unplanned failover",
+                self.mirror, self.destination.name
+            );
+            let remedy = "set on_divergence = \"recreate\" or \"truncate\" in its [mirror.policy]";
+            findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
+        }
+        findings
+    }
+
+    fn running_switch(&self) -> Option<Finding> {
+        let text = self.states.switch(self.mirror)?.words()?;
+        let remedy = "wait for its end, and start no client at the destination before";
+        Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
     }
 
     /// Sets the lag, and finds the copies that have foreign records, or lack records from before
     /// their start.
-    async fn of_lag(
+    async fn compare_ends(
         &self,
-        used: &BTreeSet<Arc<str>>,
+        moving: &BTreeSet<Arc<str>>,
         depth: Depth,
         verdict: &mut Verdict,
     ) -> Vec<Finding> {
-        let mut first_ends = self.states.first_ends(self.mirror);
-        let topics: Vec<_> = used
-            .iter()
-            .filter(|name| depth == Depth::Lag || first_ends.contains_key(*name))
-            .cloned()
-            .collect();
-        let copies = self
-            .destination
-            .ends(&topics, OffsetKind::HighWatermark, self.patience)
-            .await;
-        let originals = self
-            .source
-            .ends(&topics, OffsetKind::HighWatermark, self.patience)
-            .await;
-        let behind = |name: &Arc<str>, ends: &Ends| {
-            let copy = copies.get(name).filter(|_| self.active.contains(name));
-            let each = ends.iter().map(|(index, end)| {
-                end.saturating_sub(copy.and_then(|copy| copy.get(index)).copied().unwrap_or(0))
-                    .max(0)
-            });
-            each.fold(0, i64::saturating_add)
+        let first_ends = self.states.first_ends(self.mirror);
+        let needs_ends = |name: &&Arc<str>| depth == Depth::Lag || first_ends.contains_key(*name);
+        let topics: Vec<_> = moving.iter().filter(needs_ends).cloned().collect();
+
+        // The copies are read first, so that mirroring never puts one ahead of its source.
+        let destination = self.destination.high_watermarks(&topics).await;
+        let source = self.source.high_watermarks(&topics).await;
+        let logs = Logs {
+            ends: BySide {
+                source,
+                destination,
+            },
+            active_at_source: self.active_at_source,
         };
+
         if depth == Depth::Lag && self.source.listing.is_some() {
-            verdict.lag = topics.iter().try_fold(0_i64, |lag, name| {
-                Some(lag.saturating_add(behind(name, originals.get(name)?)))
-            });
-            verdict.copied = Some(copies.values().map(sum).fold(0, i64::saturating_add));
+            verdict.lag = logs.lag(&topics);
+            verdict.copied = Some(logs.copied());
         }
-        // A source that has lost its tail ends below its first ends.
-        first_ends.retain(|name, ends| {
-            copies.contains_key(name)
-                && behind(name, ends) > 0
-                && originals.get(name).is_none_or(|now| behind(name, now) > 0)
-        });
-        let missing = first_ends
-            .iter()
-            .map(|(name, ends)| behind(name, ends))
-            .fold(0, i64::saturating_add);
-        let topics: Vec<_> = first_ends.into_keys().collect();
-        let text = format!(
-            "the first copy of {} still lacks {missing} offsets, and a stop now can lose their \
-             records",
-            in_words(&topics)
-        );
-        let mut findings = self.of_foreign_writes(&originals, &copies).await;
-        findings.extend((missing > 0).then(|| {
-            Finding::new(
-                Wait,
-                Code::FirstCopy,
-                text,
-                "wait for the copy; truemirror describe shows its progress",
-            )
-            .about(topics)
-        }));
+
+        let mut findings = self.foreign_write_findings(&logs.ends).await;
+        findings.extend(first_copy_finding(&logs, first_ends));
         findings
     }
+}
+
+fn first_copy_finding(logs: &Logs<'_>, first_ends: TopicEnds) -> Option<Finding> {
+    let mut topics = Vec::new();
+    let mut missing = 0_i64;
+    for (topic, ends) in first_ends {
+        let rest = logs.rest_of_first_copy(&topic, &ends);
+        if rest > 0 {
+            missing = missing.saturating_add(rest);
+            topics.push(topic);
+        }
+    }
+    if topics.is_empty() {
+        return None;
+    }
+
+    let text = format!(
+        "the first copy of {} still lacks {missing} offsets, and a stop now can lose their records",
+        in_words(&topics)
+    );
+    let remedy = "wait for the copy; truemirror describe shows its progress";
+    Some(Finding::new(Wait, Code::FirstCopy, text, remedy).about(topics))
 }

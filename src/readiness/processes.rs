@@ -8,19 +8,18 @@ use truemirror_domain::reasons::Code;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::membership::described::DescribedMember;
 
-use crate::Severity::{Obstacle, Task, Wait};
-use crate::direction::Direction;
+use crate::Severity::{self, Obstacle, Task, Wait};
+use crate::view::MirrorView;
 use crate::{Finding, Process};
 
 const OPEN_PORT: &str =
     "open this port between both hosts, and check [peers.security]; or end one of both processes";
 
-fn named(members: &[Identity], id: &str) -> String {
-    let found = members.iter().find(|one| *one.sidecar_id == *id);
-    found.map_or_else(
-        || format!("process {id}"),
-        |one| format!("process {id} ({})", one.advertised),
-    )
+fn process_in_words(members: &[Identity], id: &str) -> String {
+    match members.iter().find(|member| *member.sidecar_id == *id) {
+        Some(member) => format!("process {id} ({})", member.advertised),
+        None => format!("process {id}"),
+    }
 }
 
 /// Why a stop of the mirror could not end now.
@@ -29,8 +28,8 @@ pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Opti
     Some(format!(
         "{} cannot reach the listener of {}, so the stop could not end. Repeat the command when \
          the processes have moved their work, within a minute; or {OPEN_PORT}",
-        named(members, from),
-        named(members, to)
+        process_in_words(members, from),
+        process_in_words(members, to)
     ))
 }
 
@@ -45,104 +44,120 @@ pub fn blocked_command(
     Some(format!(
         "{} cannot reach the listener of {}, which has the mirror. Repeat the command with that \
          address as --server; or {OPEN_PORT}",
-        named(members, id),
-        named(members, owner)
+        process_in_words(members, id),
+        process_in_words(members, owner)
     ))
 }
 
-impl Direction<'_> {
+impl MirrorView<'_> {
+    /// The processes that have the mirror; `None` if they are unknown.
     pub(crate) fn processes(&self) -> Option<Vec<Process>> {
         let duty = Duty::Mirror(Arc::clone(self.mirror));
         let has_mirror = |offer: &Offer| {
-            offer.takes(&duty)
-                || offer
-                    .paths
-                    .as_ref()
-                    .is_some_and(|paths| paths.withdrawn.contains(&duty))
+            let paths = offer.paths.as_ref();
+            offer.takes(&duty) || paths.is_some_and(|paths| paths.withdrawn.contains(&duty))
         };
-        let members = self
-            .destination
-            .members
-            .as_ref()?
+
+        let members = self.destination.members.as_ref()?;
+        let processes = members
             .iter()
-            .filter(|one| one.offer.as_ref().is_none_or(has_mirror));
-        let process = |one: &DescribedMember| Process {
-            id: one.identity.sidecar_id.to_string(),
-            host: one.host.clone(),
-            listener: one.identity.advertised.to_string(),
-        };
-        Some(members.map(process).collect())
+            .filter(|member| member.offer.as_ref().is_none_or(has_mirror))
+            .map(|member| Process {
+                id: member.identity.sidecar_id.to_string(),
+                host: member.host.clone(),
+                listener: member.identity.advertised.to_string(),
+            });
+        Some(processes.collect())
     }
 
-    pub(crate) fn of_processes(&self) -> Vec<Finding> {
-        let mirror = self.mirror;
-        let source = self.source.name;
-        let destination = self.destination.name;
-        if self.processes().is_some_and(|all| all.is_empty())
-            && (self.leads() || self.pairing.is_some())
-        {
-            let (severity, effect) = if self.leads() {
-                (Obstacle, "nothing is copied")
-            } else {
-                (Task, "nothing would be copied back after a switch")
-            };
-            let text = format!(
-                "no process of mirror {mirror} runs in group {} at {destination}, so {effect}",
-                self.inspector.group
-            );
-            return vec![Finding::new(
-                severity,
-                Code::NoProcess,
-                text,
-                format!("start truemirror beside {destination}, with this group.id"),
-            )];
+    pub(crate) fn process_findings(&self) -> Vec<Finding> {
+        match self.no_process() {
+            Some(finding) => vec![finding],
+            None => self.broken_paths(),
         }
+    }
+
+    fn no_process(&self) -> Option<Finding> {
+        if !self.processes()?.is_empty() {
+            return None;
+        }
+        let (severity, effect) = if self.leads() {
+            (Obstacle, "nothing is copied")
+        } else if self.pairing.is_some() {
+            (Task, "nothing would be copied back after a switch")
+        } else {
+            return None;
+        };
+
+        let mirror = self.mirror;
+        let group = &self.inspector.group;
+        let destination = self.destination.name;
+        let text = format!(
+            "no process of mirror {mirror} runs in group {group} at {destination}, so {effect}"
+        );
+        let remedy = format!("start truemirror beside {destination}, with this group.id");
+        Some(Finding::new(severity, Code::NoProcess, text, remedy))
+    }
+
+    fn broken_paths(&self) -> Vec<Finding> {
         let described = self.destination.members.iter().flatten();
-        let members: Vec<_> = described.clone().map(|one| one.identity.clone()).collect();
-        let offers: Offers = described
-            .filter_map(|one| Some((Arc::clone(&one.identity.sidecar_id), one.offer.clone()?)))
+        let members: Vec<_> = described
+            .clone()
+            .map(|member| member.identity.clone())
             .collect();
+        let offer_of = |member: &DescribedMember| {
+            Some((
+                Arc::clone(&member.identity.sidecar_id),
+                member.offer.clone()?,
+            ))
+        };
+        let offers: Offers = described.filter_map(offer_of).collect();
+
         let mut findings = Vec::new();
         for (id, offer) in &offers {
+            let process = process_in_words(&members, id);
             for target in offer.broken() {
-                let mut severity = if offer.mirrors.contains_key(mirror) {
-                    Wait
-                } else {
-                    Task
-                };
-                let mut remedy = "run truemirror check on that host";
-                let end = match target {
-                    Target::Source(name) if name == mirror && self.source.listing.is_some() => {
-                        source.to_owned()
-                    }
-                    Target::SourceBroker(name, broker) if name == mirror => {
-                        format!("broker {broker} of {source}")
-                    }
-                    Target::DestinationBroker(broker) => {
-                        format!("broker {broker} of {destination}")
-                    }
-                    Target::Listener(other) if offers.contains_key(other) => {
-                        let blocks =
-                            blocked_listeners(&offers, mirror).any(|path| path == (id, other));
-                        severity = if blocks { Obstacle } else { Task };
-                        remedy = OPEN_PORT;
-                        format!("the listener of {}", named(&members, other))
-                    }
-                    _ => continue,
-                };
-                let moved = if severity == Task {
-                    "; the work goes on without this path"
-                } else {
-                    ""
-                };
-                findings.push(Finding::new(
-                    severity,
-                    Code::PathBroken,
-                    format!("{} cannot reach {end}{moved}", named(&members, id)),
-                    remedy,
-                ));
+                if let Target::Listener(other) = target
+                    && offers.contains_key(other)
+                {
+                    let blocks_stop =
+                        blocked_listeners(&offers, self.mirror).any(|path| path == (id, other));
+                    let severity = if blocks_stop { Obstacle } else { Task };
+                    let listener = format!("the listener of {}", process_in_words(&members, other));
+                    findings.push(broken_path(severity, &process, &listener, OPEN_PORT));
+                } else if let Some(broker) = self.broker_in_words(target) {
+                    let offers_mirror = offer.mirrors.contains_key(self.mirror);
+                    let severity = if offers_mirror { Wait } else { Task };
+                    let remedy = "run truemirror check on that host";
+                    findings.push(broken_path(severity, &process, &broker, remedy));
+                }
             }
         }
         findings
     }
+
+    /// `None` unless the target is a cluster or a broker of this mirror. A source that does not
+    /// answer this process either has a finding of its own.
+    fn broker_in_words(&self, target: &Target) -> Option<String> {
+        let source = self.source.name;
+        let destination = self.destination.name;
+        match target {
+            Target::Source(mirror) if mirror == self.mirror && self.source.listing.is_some() => {
+                Some(source.to_owned())
+            }
+            Target::SourceBroker(mirror, broker) if mirror == self.mirror => {
+                Some(format!("broker {broker} of {source}"))
+            }
+            Target::DestinationBroker(broker) => Some(format!("broker {broker} of {destination}")),
+            _ => None,
+        }
+    }
+}
+
+fn broken_path(severity: Severity, process: &str, target: &str, remedy: &str) -> Finding {
+    let mut text = format!("{process} cannot reach {target}");
+    if severity == Task {
+        text.push_str("; the work goes on without this path");
+    }
+    Finding::new(severity, Code::PathBroken, text, remedy)
 }

@@ -4,161 +4,187 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::failback::direction::Phase;
-use truemirror_domain::failback::planner::{Act, WaitCause};
-use truemirror_domain::failback::snapshot::Direction as Side;
+use truemirror_domain::failback::planner::{Plan, WaitCause};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
-use truemirror_domain::status::with_command;
-use truemirror_domain::topics::ending::{has_ended, is_gone};
-use truemirror_kafka::cluster::Cluster;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::ending::has_ended;
 use truemirror_kafka::cluster::tools::quoted;
-use truemirror_wire::reason_text;
+use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::Finding;
 use crate::Severity::{Obstacle, Task, Wait};
-use crate::direction::{Direction, in_command, in_words};
+use crate::causes::{Cause, PlannedRole, Problem, TopicFacts};
+use crate::view::MirrorView;
+use crate::words::{in_command, in_words};
 
-/// Why a topic is not ready.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause {
-    /// With the code of the reason.
-    Failed(Option<String>),
-    Undecided,
-    SourceGone,
-    OnlyCopy,
-    OnlyAtStandby,
-    Ended,
-    TooManyPartitions,
-    Paused,
-    NotCopied,
+/// The reasons of a FAILED partition that truemirror repairs.
+const REPAIRS: [Code; 4] = [
+    Code::Recreating,
+    Code::Truncating,
+    Code::AwaitsRepair,
+    Code::RepairWaits,
+];
+
+type TopicNames = BTreeSet<Arc<str>>;
+
+/// The topics that share a cause.
+struct AffectedTopics {
+    /// The detail of the first topic.
+    detail: String,
+    topics: Vec<Arc<str>>,
 }
 
-type Partitions = BTreeMap<MirrorPartition, PartitionValue>;
+#[derive(Default)]
+struct Problems {
+    by_cause: BTreeMap<Cause, AffectedTopics>,
+}
 
-impl Direction<'_> {
+impl Problems {
+    fn add(&mut self, topic: &Arc<str>, problem: Problem) {
+        let affected = self
+            .by_cause
+            .entry(problem.cause)
+            .or_insert_with(|| AffectedTopics {
+                detail: problem.detail,
+                topics: Vec::new(),
+            });
+        affected.topics.push(Arc::clone(topic));
+    }
+}
+
+impl MirrorView<'_> {
     /// Also returns the topics that would move with a switch.
-    pub(crate) async fn of_topics(&self) -> (Vec<Finding>, BTreeSet<Arc<str>>) {
-        let selector = &self.inspector.selector;
-        let mut used = self.active.clone();
-        let mut causes = BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new();
-        let ended = self.ended();
-        let mut only_here = Vec::new();
-        let mut add = |name: &Arc<str>, (cause, detail)| {
-            causes
-                .entry(cause)
-                .or_insert((detail, Vec::new()))
-                .1
-                .push(Arc::clone(name))
-        };
-        match (
-            self.source
-                .listing
-                .as_ref()
-                .zip(self.destination.listing.as_ref()),
-            self.plan,
-        ) {
-            (Some(_), Some(plan)) if self.is_local || self.states.is_loaded() => {
-                for (name, topic) in &plan.topics {
-                    let is_listed = self
-                        .source
-                        .listing
-                        .as_ref()
-                        .is_some_and(|all| all.id_of(name).is_some());
-                    if ended.contains(name) || !is_listed || !selector.selects_name(name) {
-                        continue;
-                    }
+    pub(crate) async fn topic_findings(&self) -> (Vec<Finding>, TopicNames) {
+        let mut problems = Problems::default();
+        let mut moving = self.active_at_source.clone();
+        let ended = self.ended_topics();
 
-                    let cause = match topic.act {
-                        Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => {
-                            used.insert(Arc::clone(name));
-                            continue;
-                        }
-                        // A topic that may belong to the source must not pass for ready.
-                        Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) => {
-                            let is_open =
-                                topic.direction == Side::Open && topic.phase == Phase::New;
-                            used.extend(is_open.then(|| Arc::clone(name)));
-                            continue;
-                        }
-                        Act::Wait(WaitCause::Undecided) if self.leads() => Cause::Undecided,
-                        Act::Wait(WaitCause::Deleted) => Cause::OnlyCopy,
-                        Act::Wait(WaitCause::OnlyAtStandby) => Cause::OnlyAtStandby,
-                        Act::Release | Act::Wait(_) => continue,
-                    };
-
-                    used.remove(name);
-                    if cause == Cause::OnlyAtStandby {
-                        only_here.push(Arc::clone(name));
-                    }
-                    add(name, (cause, String::new()));
+        if let (Some(source), Some(_)) = (&self.source.listing, &self.destination.listing) {
+            match self.plan {
+                Some(plan) if self.is_local || self.states.is_loaded() => {
+                    self.apply_plan(plan, &ended, &mut moving, &mut problems);
                 }
+                None if self.leads() => moving.extend(self.new_topics(source)),
+                Some(_) | None => {}
             }
-            (Some((source, _)), None) if self.leads() => {
-                let selected = selector.selected(source).into_iter();
-                let is_new = |name: &Arc<str>| {
-                    self.states
-                        .mirrors()
-                        .keys()
-                        .all(|mirror| self.states.topic(mirror, name).is_none())
-                };
-                used.extend(
-                    selected
-                        .map(|(name, _)| Arc::clone(name))
-                        .filter(|name| !self.active.contains(name) && is_new(name)),
-                );
-            }
-            _ => {}
         }
+
+        self.check_copies(&moving, &ended, &mut problems).await;
+        for name in &ended {
+            problems.add(name, Cause::Ended.into());
+        }
+
+        // Such a topic has no copy to check, but clients may use it at the source.
+        if let Some(only_at_source) = problems.by_cause.get(&Cause::OnlyAtStandby) {
+            moving.extend(only_at_source.topics.iter().cloned());
+        }
+        moving.retain(|name| !self.source.lacks_topic(name));
+
+        let findings = problems.by_cause.into_iter().map(|(cause, affected)| {
+            let finding = self.topic_finding(&cause, &affected.detail, &affected.topics);
+            finding.about(affected.topics)
+        });
+        (findings.collect(), moving)
+    }
+
+    fn apply_plan(
+        &self,
+        plan: &Plan,
+        ended: &TopicNames,
+        moving: &mut TopicNames,
+        problems: &mut Problems,
+    ) {
+        for (name, topic) in &plan.topics {
+            let is_selected = self.inspector.selector.selects_name(name);
+            if !is_selected || ended.contains(name) || self.source.lacks_topic(name) {
+                continue;
+            }
+
+            match PlannedRole::of(topic.act, topic.direction, topic.phase, self.leads()) {
+                PlannedRole::Moves => {
+                    moving.insert(Arc::clone(name));
+                }
+                PlannedRole::Stuck(cause) => {
+                    moving.remove(name);
+                    problems.add(name, cause.into());
+                }
+                PlannedRole::Unchanged => {}
+            }
+        }
+    }
+
+    /// The selected topics of the source that no mirror has a record of.
+    fn new_topics(&self, source: &Metadata) -> Vec<Arc<str>> {
+        let mirrors = self.states.mirrors();
+        let has_record = |name: &Arc<str>| {
+            mirrors
+                .keys()
+                .any(|mirror| self.states.topic(mirror, name).is_some())
+        };
+
+        let selected = self.inspector.selector.selected(source).into_iter();
+        selected
+            .map(|(name, _)| Arc::clone(name))
+            .filter(|name| !has_record(name))
+            .collect()
+    }
+
+    /// Finds the problems of the topics that would move, and of those that the mirror copies.
+    async fn check_copies(&self, moving: &TopicNames, ended: &TopicNames, problems: &mut Problems) {
         let partitions = self.states.partitions_of(self.mirror);
         let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
             record.desired != DesiredState::Stopped && !self.conflicts.contains(name)
         });
+
+        let names: BTreeSet<_> = moving.iter().chain(records.keys()).collect();
         let mut without_original = Vec::new();
-        for name in used.iter().chain(records.keys()).collect::<BTreeSet<_>>() {
-            match self.cause(name, records.get(name), &partitions) {
-                _ if ended.contains(name) => {}
-                Some((Cause::SourceGone, _)) => without_original.push(Arc::clone(name)),
-                Some(cause) => add(name, cause),
+        for name in names.into_iter().filter(|name| !ended.contains(*name)) {
+            let pair_record = self.pair_record(name);
+            let facts = TopicFacts {
+                mirror: self.mirror,
+                name,
+                record: records.get(name),
+                pair_record: pair_record.as_ref(),
+                partitions: &partitions,
+                listings: BySide {
+                    source: self.source.listing.as_deref(),
+                    destination: self.destination.listing.as_deref(),
+                },
+            };
+            match facts.problem() {
+                Some(problem) if problem.cause == Cause::SourceGone => without_original.push(name),
+                Some(problem) => problems.add(name, problem),
                 None => {}
             }
         }
+        if without_original.is_empty() {
+            return;
+        }
 
         // The remedy deletes the copy, and its site may have failed over since this view of its
-        // records.
-        let is_read = without_original.is_empty() || self.read_records_to_end().await;
-        for name in &without_original {
-            let now = self.states.topic(self.mirror, name);
-            let now = now.filter(|record| record.desired != DesiredState::Stopped);
-            match is_read && now.is_some() == records.contains_key(name) {
-                true => add(name, (Cause::SourceGone, String::new())),
-                false => add(
-                    name,
-                    (
-                        Cause::NotCopied,
-                        format!("the newest state of {name} is not read"),
-                    ),
-                ),
-            }
+        // records. So the finding needs the newest records, and they must not have changed.
+        let has_newest_records = self.read_records_to_end().await;
+        for name in without_original {
+            let newest = self.states.topic(self.mirror, name);
+            let is_mirrored = newest.is_some_and(|record| record.desired != DesiredState::Stopped);
+            let problem = if has_newest_records && is_mirrored == records.contains_key(name) {
+                Cause::SourceGone.into()
+            } else {
+                Problem {
+                    cause: Cause::NotCopied,
+                    detail: format!("the newest state of {name} is not read"),
+                }
+            };
+            problems.add(name, problem);
         }
+    }
 
-        for name in &ended {
-            add(name, (Cause::Ended, String::new()));
-        }
-        used.extend(only_here);
-        used.retain(|name| {
-            self.source
-                .listing
-                .as_ref()
-                .is_none_or(|all| all.id_of(name).is_some())
-        });
-        let findings = causes
-            .into_iter()
-            .map(|(cause, (detail, topics))| self.finding(&cause, &detail, &topics).about(topics));
-        (findings.collect(), used)
+    fn pair_record(&self, name: &Arc<str>) -> Option<TopicValue> {
+        self.pair_states?.topic(&self.pairing?.names.pair, name)
     }
 
     /// False if the records of this mirror are at the other site, and cannot be read to their end
@@ -170,223 +196,129 @@ impl Direction<'_> {
         }
     }
 
-    /// The names whose old records are in the way.
-    fn ended(&self) -> BTreeSet<Arc<str>> {
-        let marked = self.states.noted_topics(NoteKind::Ended, self.mirror);
+    /// The topics that both clusters have lost or replaced, and whose old records are in the way.
+    fn ended_topics(&self) -> TopicNames {
+        let noted = self.states.noted_topics(NoteKind::Ended, self.mirror);
         let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
-            let [source, destination] = [self.source, self.destination]
-                .map(|seen| seen.listing.as_ref().map(|all| all.id_of(name)));
-            let matters = record.desired != DesiredState::Stopped
-                || source.flatten().is_some()
-                || destination.flatten().is_some();
-            matters
-                && (marked.contains(name)
-                    || has_ended(
-                        record,
-                        source,
-                        destination.flatten(),
-                        self.pairing.is_some(),
-                    ))
+            let source_id = self.source.topic_id(name);
+            let destination_id = self.destination.topic_id(name);
+            let is_name_in_use = source_id.is_some() || destination_id.is_some();
+            if record.desired == DesiredState::Stopped && !is_name_in_use {
+                return false;
+            }
+
+            let listed_source = self.source.listing.is_some().then_some(source_id);
+            noted.contains(name)
+                || has_ended(
+                    record,
+                    listed_source,
+                    destination_id,
+                    self.pairing.is_some(),
+                )
         });
         records.into_keys().collect()
     }
 
-    /// The cause, and its words for the first partition that has it. `record` is absent unless the
-    /// mirror has the topic.
-    fn cause(
-        &self,
-        name: &Arc<str>,
-        record: Option<&TopicValue>,
-        partitions: &Partitions,
-    ) -> Option<(Cause, String)> {
-        let listing = self.source.listing.as_ref();
-        let source = listing.map(|all| all.id_of(name));
-        let [originals, copies] = [self.source, self.destination]
-            .map(|seen| Some(seen.listing.as_ref()?.topics.get(name)?.partitions.len()));
-        let key = |index| MirrorPartition::new(self.mirror, name, index);
-        let failed = partitions
-            .range(key(0)..=key(i32::MAX))
-            .find(|(_, value)| value.state == PartitionState::Failed);
-        let reason = reason_text::decode(
-            failed
-                .and_then(|(_, value)| value.error_message.as_deref())
-                .unwrap_or("no reason is known"),
-        );
-        // Until its next hold or repair, a record has the ids of an earlier turn.
-        let is_replaced = |record: &TopicValue| {
-            (!record.was_with_clients() || record.recreating.is_some())
-                && source.is_some_and(|found| is_gone(record.source_topic_id, found))
-        };
-        // Only a topic that a record knows may be called a copy: the remedy deletes it.
-        let is_known = |theirs: TopicValue| {
-            let listing = self.destination.listing.as_ref();
-            listing.and_then(|all| all.id_of(name)) == Some(theirs.source_topic_id)
-        };
-        if record.is_none()
-            && source == Some(None)
-            && !self
-                .other_states?
-                .topic(&self.pairing?.names.pair, name)
-                .is_some_and(is_known)
-        {
-            return None;
-        }
-        let cause = match (record, failed) {
-            _ if source == Some(None)
-                || record.is_some_and(is_replaced)
-                || reason.is(Code::SourceTopicRecreated) =>
-            {
-                Cause::SourceGone
-            }
-            (Some(record), _) if record.desired == DesiredState::Paused => Cause::Paused,
-            _ if originals > Some(0) && originals < copies => Cause::TooManyPartitions,
-            (_, Some((key, _))) => {
-                let text = with_command(&reason.message(), self.mirror, name);
-                return Some((
-                    Cause::Failed(reason.code_name().map(str::to_owned)),
-                    format!("{} is FAILED: {text}", key.partition),
-                ));
-            }
-            _ => {
-                let mut indexes = listing?.topics.get(name)?.partitions.keys();
-                let state = |index: &i32| {
-                    partitions
-                        .get(&key(*index))
-                        .map(PartitionValue::shown_state)
-                        .unwrap_or_default()
-                };
-                let index = indexes
-                    .find(|index| record.is_none() || state(index) != PartitionState::Mirroring)?;
-                return Some((
-                    Cause::NotCopied,
-                    format!("{name}-{index} is {}", state(index)),
-                ));
-            }
-        };
-        Some((cause, String::new()))
-    }
-
-    fn finding(&self, cause: &Cause, detail: &str, topics: &[Arc<str>]) -> Finding {
+    fn topic_finding(&self, cause: &Cause, detail: &str, topics: &[Arc<str>]) -> Finding {
         let source = self.source.name;
         let destination = self.destination.name;
         let words = in_words(topics);
-        // The tool takes a regular expression.
-        let pattern = quoted(&in_command(topics).replace('.', "[.]").replace(',', "|"));
-        let delete_at = |cluster: &Cluster| {
-            format!(
-                "{} --delete --topic {pattern}",
-                cluster.tools().command("kafka-topics.sh")
-            )
-        };
-        let (severity, code, text, remedy) = match cause {
-            Cause::Failed(code) => {
-                let repairs = [
-                    Code::Recreating,
-                    Code::Truncating,
-                    Code::AwaitsRepair,
-                    Code::RepairWaits,
-                ]
-                .map(|code| Some(code.name()));
-                let remedy = match repairs.contains(&code.as_deref()) {
-                    true => "truemirror repairs the topic by itself, unless the reason names an \
-                             obstacle"
-                        .to_owned(),
-                    false => format!(
-                        "remove the cause, then run {}",
-                        self.command("recover", topics)
-                    ),
-                };
-                let more = if topics.len() > 1 {
-                    format!(" (this cause has {words})")
-                } else {
-                    String::new()
-                };
-                (
-                    Obstacle,
-                    Code::PartitionFailed,
-                    format!("{detail}{more}"),
-                    remedy,
-                )
-            }
+
+        match cause {
+            Cause::Failed(code) => self.failure_finding(code.as_deref(), detail, topics),
             Cause::Undecided => {
-                let reason = self.pairing.map(|pairing| {
-                    pairing
-                        .names
-                        .reason(WaitCause::Undecided, &in_command(topics))
-                });
-                (
-                    Obstacle,
-                    Code::Undecided,
-                    format!("neither mirror copies {words}"),
-                    reason.unwrap_or_default(),
-                )
+                let text = format!("neither mirror copies {words}");
+                let names = self.pairing.map(|pairing| &pairing.names);
+                let remedy =
+                    names.map(|names| names.reason(WaitCause::Undecided, &in_command(topics)));
+                Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
             }
-            Cause::SourceGone => (
-                Obstacle,
-                Code::SourceTopicDeleted,
-                format!(
+            Cause::SourceGone => {
+                let text = format!(
                     "{source} no longer shows the original of {words}, and {destination} still \
                      has the copy"
-                ),
-                format!(
+                );
+                let remedy = format!(
                     "if the original was deleted and nobody needs its records, delete the copy: {}",
-                    delete_at(self.destination.cluster)
-                ),
-            ),
-            Cause::OnlyCopy | Cause::OnlyAtStandby => (
-                Task,
-                Code::Undecided,
-                match cause {
-                    Cause::OnlyCopy => {
-                        format!("{source} has {words}, which somebody has deleted at {destination}")
-                    }
-                    _ => format!(
-                        "only {source} has {words}, and no command has sent its clients there"
-                    ),
-                },
-                format!(
-                    "if clients use {source}, run {}, else {}",
-                    self.command("start", topics),
-                    delete_at(self.source.cluster)
-                ),
-            ),
-            Cause::Ended => (
-                Obstacle,
-                Code::TopicEnded,
-                format!("both clusters have lost or replaced {words}"),
-                "wait for metadata_refresh_interval: truemirror then forgets the old topic"
-                    .to_owned(),
-            ),
-            Cause::TooManyPartitions => (
-                Obstacle,
-                Code::TooManyPartitions,
-                format!("{destination} has more partitions of {words} than {source}"),
-                format!(
+                    delete_command(self.destination.cluster, topics)
+                );
+                Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy)
+            }
+            Cause::OnlyCopy => {
+                let text =
+                    format!("{source} has {words}, which somebody has deleted at {destination}");
+                self.start_or_delete(text, topics)
+            }
+            Cause::OnlyAtStandby => {
+                let text =
+                    format!("only {source} has {words}, and no command has sent its clients there");
+                self.start_or_delete(text, topics)
+            }
+            Cause::Ended => {
+                let text = format!("both clusters have lost or replaced {words}");
+                let remedy =
+                    "wait for metadata_refresh_interval: truemirror then forgets the old topic";
+                Finding::new(Obstacle, Code::TopicEnded, text, remedy)
+            }
+            Cause::TooManyPartitions => {
+                let text = format!("{destination} has more partitions of {words} than {source}");
+                let remedy = format!(
                     "add the partitions at {source}; or, if no client uses them at {destination}: \
                      {}",
-                    delete_at(self.destination.cluster)
-                ),
-            ),
-            Cause::Paused => (
-                Obstacle,
-                Code::TopicPaused,
-                format!(
-                    "{words} {} paused",
-                    if topics.len() == 1 { "is" } else { "are" }
-                ),
-                format!("resume it first: {}", self.command("resume", topics)),
-            ),
-            Cause::NotCopied => (
-                Wait,
-                Code::NotCopied,
-                format!("{destination} has no complete copy of {words} yet: {detail}"),
-                format!(
-                    "wait; truemirror describe --mirror {} says why",
-                    self.mirror
-                ),
-            ),
-        };
-        Finding::new(severity, code, text, remedy)
+                    delete_command(self.destination.cluster, topics)
+                );
+                Finding::new(Obstacle, Code::TooManyPartitions, text, remedy)
+            }
+            Cause::Paused => {
+                let verb = if topics.len() == 1 { "is" } else { "are" };
+                let text = format!("{words} {verb} paused");
+                let remedy = format!("resume it first: {}", self.command("resume", topics));
+                Finding::new(Obstacle, Code::TopicPaused, text, remedy)
+            }
+            Cause::NotCopied => {
+                let mirror = self.mirror;
+                let text = format!("{destination} has no complete copy of {words} yet: {detail}");
+                let remedy = format!("wait; truemirror describe --mirror {mirror} says why");
+                Finding::new(Wait, Code::NotCopied, text, remedy)
+            }
+        }
     }
+
+    fn failure_finding(&self, code: Option<&str>, detail: &str, topics: &[Arc<str>]) -> Finding {
+        let text = if topics.len() > 1 {
+            format!("{detail} (this cause has {})", in_words(topics))
+        } else {
+            detail.to_owned()
+        };
+
+        let is_being_repaired = REPAIRS.iter().any(|repair| Some(repair.name()) == code);
+        let remedy = if is_being_repaired {
+            "truemirror repairs the topic by itself, unless the reason names an obstacle".to_owned()
+        } else {
+            format!(
+                "remove the cause, then run {}",
+                self.command("recover", topics)
+            )
+        };
+        Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+    }
+
+    /// The task for topics that only the source has, although it is not known to be active.
+    fn start_or_delete(&self, text: String, topics: &[Arc<str>]) -> Finding {
+        let remedy = format!(
+            "if clients use {}, run {}, else {}",
+            self.source.name,
+            self.command("start", topics),
+            delete_command(self.source.cluster, topics)
+        );
+        Finding::new(Task, Code::Undecided, text, remedy)
+    }
+}
+
+fn delete_command(cluster: &Cluster, topics: &[Arc<str>]) -> String {
+    // The tool takes a regular expression.
+    let pattern = quoted(&in_command(topics).replace('.', "[.]").replace(',', "|"));
+    let tool = cluster.tools().command("kafka-topics.sh");
+    format!("{tool} --delete --topic {pattern}")
 }

@@ -131,9 +131,10 @@ impl Verdict {
 
     /// The flags of a `switch` or `failover` of all topics. An address is no name for `--to`.
     pub fn flags_for_all(&self) -> String {
-        match self.pair.is_none() || self.destination.name.contains(':') {
-            true => format!("--mirror {} --all", self.mirror),
-            false => format!("--to {}", self.destination.name),
+        if self.pair.is_none() || self.destination.name.contains(':') {
+            format!("--mirror {} --all", self.mirror)
+        } else {
+            format!("--to {}", self.destination.name)
         }
     }
 }
@@ -153,4 +154,52 @@ pub struct Report {
     pub coordinates: Vec<String>,
     /// The listeners of the other processes.
     pub peers: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_obstacle_or_a_wait_holds_up_a_switch_and_a_task_or_a_note_does_not() {
+        use Severity::{Note, Obstacle, Task, Wait};
+
+        let cases: [(&[_], _); 4] = [
+            (&[], true),
+            (&[Task, Note], true),
+            (&[Task, Wait], false),
+            (&[Obstacle], false),
+        ];
+        for (severities, expected) in cases {
+            let finding = |severity: &Severity| Finding::new(*severity, Code::NotCopied, "", "");
+            let verdict = Verdict {
+                findings: severities.iter().map(finding).collect(),
+                ..Verdict::default()
+            };
+            assert_eq!(verdict.is_ready(), expected, "{severities:?}");
+        }
+    }
+
+    #[test]
+    fn a_switch_uses_the_mirror_whose_source_has_clients() {
+        // The active topics of both clusters, and whether the mirror is that of this site.
+        let cases = [
+            (2, 0, false, "leads"),
+            (1, 1, false, "leads"),
+            (0, 2, true, "stands by"),
+            (0, 0, true, "leads"),
+            (0, 0, false, "neither"),
+        ];
+        for (at_source, at_destination, is_local, expected) in cases {
+            let mut verdict = Verdict {
+                is_local,
+                ..Verdict::default()
+            };
+            verdict.source.active_topics = at_source;
+            verdict.destination.active_topics = at_destination;
+
+            assert_eq!(verdict.leads(), expected == "leads", "{verdict:?}");
+            assert_eq!(verdict.stands_by(), expected == "stands by", "{verdict:?}");
+        }
+    }
 }

@@ -1,0 +1,389 @@
+//! Decides why one topic is not ready for a switch. Must not send a request, nor word a finding.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::{Act, WaitCause};
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::status::with_command;
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_kafka::cluster::Metadata;
+use truemirror_wire::reason_text;
+
+/// Why a topic is not ready. Findings of the same severity have this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    /// A partition is FAILED, for a reason with this code.
+    Failed(Option<String>),
+    /// The pair does not know which topic is the original.
+    Undecided,
+    /// The original is deleted or replaced, and its copy is still there.
+    SourceGone,
+    /// The source has the topic as a copy, whose original somebody has deleted.
+    OnlyCopy,
+    /// Only the source has the topic, and the source is the standby.
+    OnlyAtStandby,
+    /// Both clusters have lost or replaced the topic.
+    Ended,
+    TooManyPartitions,
+    Paused,
+    /// A partition is not MIRRORING yet.
+    NotCopied,
+}
+
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) cause: Cause,
+    /// The words about the first partition with this cause, if the cause is about partitions.
+    pub(crate) detail: String,
+}
+
+impl From<Cause> for Problem {
+    fn from(cause: Cause) -> Self {
+        Self {
+            cause,
+            detail: String::new(),
+        }
+    }
+}
+
+/// What the plan of a pair means for the switch of one topic.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum PlannedRole {
+    /// The topic would move with a switch.
+    Moves,
+    /// The topic is not copied, for this cause.
+    Stuck(Cause),
+    /// The plan adds nothing to the direction of the topic.
+    Unchanged,
+}
+
+impl PlannedRole {
+    pub(crate) fn of(act: Act, direction: Direction, phase: Phase, mirror_leads: bool) -> Self {
+        let may_belong_to_source = direction == Direction::Open && phase == Phase::New;
+        match act {
+            Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => Self::Moves,
+            // A topic that may belong to the source must not pass for ready.
+            Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) if may_belong_to_source => {
+                Self::Moves
+            }
+            Act::Wait(WaitCause::Undecided) if mirror_leads => Self::Stuck(Cause::Undecided),
+            Act::Wait(WaitCause::Deleted) => Self::Stuck(Cause::OnlyCopy),
+            Act::Wait(WaitCause::OnlyAtStandby) => Self::Stuck(Cause::OnlyAtStandby),
+            Act::Release | Act::Wait(_) => Self::Unchanged,
+        }
+    }
+}
+
+/// What both clusters and both state topics say about one topic.
+pub(crate) struct TopicFacts<'f> {
+    pub(crate) mirror: &'f Arc<str>,
+    pub(crate) name: &'f Arc<str>,
+    /// The record of the mirror, if the mirror has the topic.
+    pub(crate) record: Option<&'f TopicValue>,
+    /// The record of the pair.
+    pub(crate) pair_record: Option<&'f TopicValue>,
+    /// The states of all partitions of the mirror.
+    pub(crate) partitions: &'f BTreeMap<MirrorPartition, PartitionValue>,
+    /// `None` for a cluster whose topics are unknown.
+    pub(crate) listings: BySide<Option<&'f Metadata>>,
+}
+
+impl TopicFacts<'_> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        if self.source_lacks_topic() {
+            // Only a topic that a record knows may be called a copy: the remedy deletes it.
+            let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
+            return is_copy.then(|| Cause::SourceGone.into());
+        }
+
+        let failure = self.first_failure();
+        let reason = failure.map(|(_, value)| {
+            reason_text::decode(
+                value
+                    .error_message
+                    .as_deref()
+                    .unwrap_or("no reason is known"),
+            )
+        });
+        let owner_saw_new_source = reason
+            .as_ref()
+            .is_some_and(|reason| reason.is(Code::SourceTopicRecreated));
+        if owner_saw_new_source || self.source_has_other_topic() {
+            return Some(Cause::SourceGone.into());
+        }
+
+        if self
+            .record
+            .is_some_and(|record| record.desired == DesiredState::Paused)
+        {
+            return Some(Cause::Paused.into());
+        }
+        if self.copy_has_more_partitions() {
+            return Some(Cause::TooManyPartitions.into());
+        }
+
+        if let Some(((key, _), reason)) = failure.zip(reason) {
+            let text = with_command(&reason.message(), self.mirror, self.name);
+            return Some(Problem {
+                cause: Cause::Failed(reason.code_name().map(str::to_owned)),
+                detail: format!("{} is FAILED: {text}", key.partition),
+            });
+        }
+        self.first_uncopied_partition()
+    }
+
+    fn key(&self, index: i32) -> MirrorPartition {
+        MirrorPartition::new(self.mirror, self.name, index)
+    }
+
+    fn source_lacks_topic(&self) -> bool {
+        let listing = self.listings.source;
+        listing.is_some_and(|listing| listing.id_of(self.name).is_none())
+    }
+
+    /// The source of the pair is the destination of this mirror.
+    fn pair_knows_destination_topic(&self) -> bool {
+        let topic_id = self
+            .listings
+            .destination
+            .and_then(|listing| listing.id_of(self.name));
+        self.pair_record
+            .is_some_and(|record| topic_id == Some(record.source_topic_id))
+    }
+
+    fn source_has_other_topic(&self) -> bool {
+        let Some((record, listing)) = self.record.zip(self.listings.source) else {
+            return false;
+        };
+
+        // Until its next hold or repair, a record has the ids of an earlier turn.
+        let has_current_ids = !record.was_with_clients() || record.recreating.is_some();
+        has_current_ids && is_gone(record.source_topic_id, listing.id_of(self.name))
+    }
+
+    fn copy_has_more_partitions(&self) -> bool {
+        let counts = self.listings.map(|listing| {
+            let topic = listing.and_then(|listing| listing.topics.get(self.name));
+            topic.map_or(0, |topic| topic.partitions.len())
+        });
+        counts.source > 0 && counts.source < counts.destination
+    }
+
+    fn first_failure(&self) -> Option<(&MirrorPartition, &PartitionValue)> {
+        let mut partitions = self.partitions.range(self.key(0)..=self.key(i32::MAX));
+        partitions.find(|(_, value)| value.state == PartitionState::Failed)
+    }
+
+    fn first_uncopied_partition(&self) -> Option<Problem> {
+        let topic = self.listings.source?.topics.get(self.name)?;
+        topic.partitions.keys().find_map(|index| {
+            let value = self.partitions.get(&self.key(*index));
+            let state = value.map(PartitionValue::shown_state).unwrap_or_default();
+            let is_copied = self.record.is_some() && state == PartitionState::Mirroring;
+            (!is_copied).then(|| Problem {
+                cause: Cause::NotCopied,
+                detail: format!("{}-{index} is {state}", self.name),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use PartitionState::{Failed, Mirroring, Paused};
+    use truemirror_domain::types::{LeaderEpoch, TopicId};
+    use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    const ORIGINAL: TopicId = TopicId([1; 16]);
+    const COPY: TopicId = TopicId([2; 16]);
+    const OTHER: TopicId = TopicId([3; 16]);
+
+    fn listing(topic_id: TopicId, partitions: i32) -> Option<Metadata> {
+        let partition = PartitionMetadata {
+            leader: None,
+            leader_epoch: LeaderEpoch(0),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topic = TopicMetadata {
+            topic_id,
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: (0..partitions)
+                .map(|index| (index, partition.clone()))
+                .collect(),
+        };
+        Some(Metadata {
+            topics: [("orders".into(), topic)].into(),
+            ..Metadata::default()
+        })
+    }
+
+    /// The record of a topic whose configs are held.
+    fn record(desired: DesiredState, source_topic_id: TopicId) -> Option<TopicValue> {
+        Some(TopicValue {
+            desired,
+            source_topic_id,
+            restored_configs: vec![("retention.bytes".into(), None)],
+            ..TopicValue::default()
+        })
+    }
+
+    struct Case {
+        record: Option<TopicValue>,
+        pair_record: Option<TopicValue>,
+        states: Vec<PartitionState>,
+        source: Option<Metadata>,
+        destination: Option<Metadata>,
+    }
+
+    /// The cause after one change to a topic with two MIRRORING partitions.
+    fn cause_after(change: impl FnOnce(&mut Case)) -> Option<Cause> {
+        let mut case = Case {
+            record: record(DesiredState::Mirroring, ORIGINAL),
+            pair_record: None,
+            states: vec![Mirroring, Mirroring],
+            source: listing(ORIGINAL, 2),
+            destination: listing(COPY, 2),
+        };
+        change(&mut case);
+
+        let mirror = &"east".into();
+        let name = &"orders".into();
+        let partitions = (0..).zip(case.states).map(|(index, state)| {
+            let value = PartitionValue {
+                state,
+                ..PartitionValue::default()
+            };
+            (MirrorPartition::new(mirror, name, index), value)
+        });
+        let facts = TopicFacts {
+            mirror,
+            name,
+            record: case.record.as_ref(),
+            pair_record: case.pair_record.as_ref(),
+            partitions: &partitions.collect(),
+            listings: BySide {
+                source: case.source.as_ref(),
+                destination: case.destination.as_ref(),
+            },
+        };
+        facts.problem().map(|problem| problem.cause)
+    }
+
+    #[test]
+    fn a_topic_is_ready_when_each_partition_of_the_source_is_mirroring() {
+        let cases: [(fn(&mut Case), _); 9] = [
+            (|_| {}, None),
+            (|case| case.source = None, None),
+            (
+                |case| case.source = listing(ORIGINAL, 3),
+                Some(Cause::NotCopied),
+            ),
+            (|case| case.record = None, Some(Cause::NotCopied)),
+            (|case| case.states[1] = Paused, Some(Cause::NotCopied)),
+            (|case| case.states[1] = Failed, Some(Cause::Failed(None))),
+            (
+                |case| case.record = record(DesiredState::Paused, ORIGINAL),
+                Some(Cause::Paused),
+            ),
+            (
+                |case| case.destination = listing(COPY, 3),
+                Some(Cause::TooManyPartitions),
+            ),
+            (
+                |case| case.source = listing(OTHER, 2),
+                Some(Cause::SourceGone),
+            ),
+        ];
+        for (row, (change, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(cause_after(change), expected, "row {row}");
+        }
+    }
+
+    #[test]
+    fn only_a_topic_that_a_record_knows_is_a_copy_without_its_original() {
+        let stopped = DesiredState::Stopped;
+        let cases = [
+            (
+                record(DesiredState::Mirroring, ORIGINAL),
+                None,
+                Some(Cause::SourceGone),
+            ),
+            (None, record(stopped, COPY), Some(Cause::SourceGone)),
+            (None, record(stopped, OTHER), None),
+            (None, None, None),
+        ];
+        for (record, pair_record, expected) in cases {
+            let cause = cause_after(|case| {
+                case.source = Some(Metadata::default());
+                case.record = record;
+                case.pair_record = pair_record;
+            });
+            assert_eq!(cause, expected);
+        }
+    }
+
+    #[test]
+    fn the_id_of_an_earlier_turn_does_not_make_the_original_gone() {
+        let cause = cause_after(|case| {
+            case.source = listing(OTHER, 2);
+            case.record.as_mut().unwrap().restored_configs.clear();
+        });
+        assert_eq!(cause, None);
+    }
+
+    #[test]
+    fn a_topic_of_a_pair_moves_unless_the_plan_knows_better() {
+        use PlannedRole::{Moves, Stuck, Unchanged};
+        use WaitCause::{Deleted, OnlyAtStandby, PairUnread, Undecided};
+
+        let cases = [
+            (Act::Copy, Direction::Source, true, Moves),
+            (Act::Wait(PairUnread), Direction::Open, true, Moves),
+            (
+                Act::Wait(PairUnread),
+                Direction::Destination,
+                true,
+                Unchanged,
+            ),
+            (
+                Act::Wait(Undecided),
+                Direction::Open,
+                true,
+                Stuck(Cause::Undecided),
+            ),
+            (Act::Wait(Undecided), Direction::Open, false, Unchanged),
+            (
+                Act::Wait(Deleted),
+                Direction::Destination,
+                false,
+                Stuck(Cause::OnlyCopy),
+            ),
+            (
+                Act::Wait(OnlyAtStandby),
+                Direction::Open,
+                false,
+                Stuck(Cause::OnlyAtStandby),
+            ),
+            (Act::Release, Direction::Destination, true, Unchanged),
+        ];
+        for (act, direction, leads, expected) in cases {
+            assert_eq!(
+                PlannedRole::of(act, direction, Phase::New, leads),
+                expected,
+                "{act:?}"
+            );
+        }
+    }
+}

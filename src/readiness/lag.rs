@@ -1,0 +1,136 @@
+//! Counts the offsets that the copies lack: their lag, and the rest of their first copy. Must not
+//! send a request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::group_records::Ends;
+
+use crate::clusters::TopicEnds;
+
+pub(crate) fn sum_of_ends(ends: &Ends) -> i64 {
+    ends.values().copied().fold(0, i64::saturating_add)
+}
+
+/// The logs of some topics at both clusters.
+pub(crate) struct Logs<'l> {
+    /// Leaves out the topics whose ends are unknown.
+    pub(crate) ends: BySide<TopicEnds>,
+    /// Only these topics of the destination count as copies. Another one can have other records.
+    pub(crate) active_at_source: &'l BTreeSet<Arc<str>>,
+}
+
+impl Logs<'_> {
+    /// The offsets that only the source has; `None` unless the source has shown all these topics.
+    pub(crate) fn lag(&self, topics: &[Arc<str>]) -> Option<i64> {
+        topics.iter().try_fold(0_i64, |lag, topic| {
+            let source_ends = self.ends.source.get(topic)?;
+            Some(lag.saturating_add(self.missing_below(topic, source_ends)))
+        })
+    }
+
+    /// The sum of the ends of all copies.
+    pub(crate) fn copied(&self) -> i64 {
+        let topics = self.ends.destination.values();
+        topics.map(sum_of_ends).fold(0, i64::saturating_add)
+    }
+
+    /// The offsets that a copy lacks below the ends that its source had when the copy began.
+    pub(crate) fn rest_of_first_copy(&self, topic: &str, first_ends: &Ends) -> i64 {
+        // A source that has lost its tail ends below its first ends, which no copy can reach then.
+        let source_ends = self.ends.source.get(topic);
+        let has_caught_up = source_ends.is_some_and(|ends| self.missing_below(topic, ends) == 0);
+        if has_caught_up || !self.ends.destination.contains_key(topic) {
+            return 0;
+        }
+        self.missing_below(topic, first_ends)
+    }
+
+    fn missing_below(&self, topic: &str, ends: &Ends) -> i64 {
+        let copy = if self.active_at_source.contains(topic) {
+            self.ends.destination.get(topic)
+        } else {
+            None
+        };
+
+        let missing = ends.iter().map(|(index, end)| {
+            let copy_end = copy.and_then(|copy| copy.get(index)).copied().unwrap_or(0);
+            end.saturating_sub(copy_end).max(0)
+        });
+        missing.fold(0, i64::saturating_add)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ends of the partitions of a topic; `None` if they are unknown.
+    type Row = Option<&'static [i64]>;
+
+    fn ends(offsets: &[i64]) -> Ends {
+        (0..).zip(offsets.iter().copied()).collect()
+    }
+
+    fn logs(source: Row, destination: Row, active_at_source: &BTreeSet<Arc<str>>) -> Logs<'_> {
+        let of_topic = |row: Row| {
+            row.map(|row| ("orders".into(), ends(row)))
+                .into_iter()
+                .collect()
+        };
+        Logs {
+            ends: BySide {
+                source,
+                destination,
+            }
+            .map(of_topic),
+            active_at_source,
+        }
+    }
+
+    #[test]
+    fn the_lag_is_an_upper_limit_of_the_loss_or_unknown() {
+        let orders: [Arc<str>; 1] = ["orders".into()];
+        let active = orders.clone().into();
+        let cases: [(_, Row, Row, _); 7] = [
+            ("a lag", Some(&[10, 20]), Some(&[7, 16]), Some(7)),
+            ("equal ends", Some(&[10]), Some(&[10]), Some(0)),
+            ("empty logs", Some(&[0]), Some(&[0]), Some(0)),
+            ("a copy is ahead", Some(&[10, 5]), Some(&[7, 9]), Some(3)),
+            ("a new partition", Some(&[10, 5]), Some(&[10]), Some(5)),
+            ("an unknown copy", Some(&[10]), None, Some(10)),
+            ("an unknown source", None, Some(&[10]), None),
+        ];
+        for (case, source, destination, expected) in cases {
+            assert_eq!(
+                logs(source, destination, &active).lag(&orders),
+                expected,
+                "{case}"
+            );
+        }
+
+        let none_active = BTreeSet::new();
+        assert_eq!(
+            logs(Some(&[10]), Some(&[10]), &none_active).lag(&orders),
+            Some(10)
+        );
+    }
+
+    #[test]
+    fn the_first_copy_ends_at_the_first_ends_or_at_the_end_of_the_source() {
+        let active = ["orders".into()].into();
+        let cases: [(_, Row, Row, _); 5] = [
+            ("under way", Some(&[150]), Some(&[40]), 60),
+            ("a silent source", None, Some(&[40]), 60),
+            ("only a lag is left", Some(&[150]), Some(&[100]), 0),
+            ("the source has lost its tail", Some(&[40]), Some(&[40]), 0),
+            ("an unknown copy", Some(&[150]), None, 0),
+        ];
+        for (case, source, destination, expected) in cases {
+            let rest =
+                logs(source, destination, &active).rest_of_first_copy("orders", &ends(&[100]));
+            assert_eq!(rest, expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The facts about one mirror that all findings need. Must not make a finding.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_domain::failback::planner::Plan;
+
+use crate::Inspector;
+use crate::clusters::ClusterFacts;
+use crate::words::in_command;
+
+/// One mirror of either site during an inspection. "Source" and "destination" are those of this
+/// mirror, so the view of the pair has them the other way round.
+#[derive(Clone, Copy)]
+pub(crate) struct MirrorView<'v> {
+    pub(crate) inspector: &'v Inspector,
+    pub(crate) mirror: &'v Arc<str>,
+    /// False for the mirror at the other site of a pair.
+    pub(crate) is_local: bool,
+    /// The state topic of the destination, which has the records of this mirror.
+    pub(crate) states: &'v ReadModel,
+    /// The state topic of the source, which has the records of the pair.
+    pub(crate) pair_states: Option<&'v ReadModel>,
+    pub(crate) pairing: Option<&'v Pairing>,
+    /// The plan of a mirror that has a pair.
+    pub(crate) plan: Option<&'v Plan>,
+    pub(crate) source: &'v ClusterFacts<'v>,
+    pub(crate) destination: &'v ClusterFacts<'v>,
+    /// The topics that clients use at the source.
+    pub(crate) active_at_source: &'v BTreeSet<Arc<str>>,
+    /// The topics that clients use at the destination.
+    pub(crate) active_at_destination: &'v BTreeSet<Arc<str>>,
+    /// The topics that clients may use at both clusters.
+    pub(crate) conflicts: &'v BTreeSet<Arc<str>>,
+}
+
+impl MirrorView<'_> {
+    /// False for a mirror that stands by. The other verdict has the findings about both mirrors.
+    pub(crate) fn leads(&self) -> bool {
+        let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
+        has_topics || (self.active_at_destination.is_empty() && self.is_local)
+    }
+
+    pub(crate) fn command(&self, verb: &str, topics: &[Arc<str>]) -> String {
+        let mirror = self.mirror;
+        format!(
+            "truemirror {verb} --mirror {mirror} --topics {}",
+            in_command(topics)
+        )
+    }
+}
