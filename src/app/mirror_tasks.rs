@@ -13,7 +13,7 @@ use truemirror_config::{Config, Mirror, NameFilter, TopicFilter};
 use truemirror_coordinator::{Handle, Pairing, TopicSelector, Upstream};
 use truemirror_domain::address::Address;
 use truemirror_domain::append::DRAIN;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::topics::desired::TopicSet;
@@ -271,8 +271,12 @@ impl MirrorBuilder<'_> {
         let inspector = Inspector::new(
             config,
             mirror,
-            [&context.source, &context.destination],
-            (context.states.model(), upstream),
+            BySide {
+                source: &context.source,
+                destination: &context.destination,
+            },
+            context.states.model(),
+            upstream,
             context.states.pairing(&mirror.name),
         );
         let previews = Previews {
@@ -282,7 +286,7 @@ impl MirrorBuilder<'_> {
             takeover,
         };
         let forecaster =
-            Forecaster::listing(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
+            Forecaster::new(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
 
         MirrorView {
             topics: context.topics.clone(),

@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use truemirror_app::AppError;
-use truemirror_config::{OnUnselected, Verify};
-use truemirror_coordinator::{Handle, Upstream};
+use truemirror_config::{OnUnselected, TopicFilter, Verify};
+use truemirror_coordinator::{Handle, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::topics::desired::TopicSet;
+use truemirror_failover::listing::Lister;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
@@ -224,9 +225,15 @@ impl Forecaster {
     /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is
     /// `mirror.fetch.max_wait`.
     pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
+        let lister = Lister {
+            selector: TopicSelector::new(&context.mirror, &TopicFilter::default()),
+            context,
+            on_divergence: OnDivergence::Fail,
+        };
+
         let groups = groups.map(Into::into);
         Self(truemirror_failover::forecast::Forecaster::new(
-            context, groups, long_poll,
+            lister, groups, long_poll,
         ))
     }
 

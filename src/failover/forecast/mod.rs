@@ -14,10 +14,8 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
-use truemirror_config::{NameFilter, TopicFilter};
-use truemirror_coordinator::TopicSelector;
+use truemirror_config::NameFilter;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::forecast::{
     Batch, Count, Forecast, Loss, Repeat, StopTime, Tail, UncommittedTransaction,
 };
@@ -31,7 +29,6 @@ use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
-use truemirror_sync::jobs::context::MirrorContext;
 
 use self::scope::{Partitions, SourceOffsets, covered_partitions, lacks_partition};
 use self::unmatched::Overlap;
@@ -73,18 +70,7 @@ struct Lag {
 impl Forecaster {
     /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is
     /// `mirror.fetch.max_wait`.
-    pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
-        let lister = Lister {
-            selector: TopicSelector::new(&context.mirror, &TopicFilter::default()),
-            context,
-            on_divergence: OnDivergence::Fail,
-        };
-        Self::listing(lister, groups, long_poll)
-    }
-
-    /// Like [`Forecaster::new`], and also counts the new topics and partitions that `lister` finds.
-    #[doc(hidden)]
-    pub fn listing(lister: Lister, groups: Option<NameFilter>, long_poll: Duration) -> Self {
+    pub fn new(lister: Lister, groups: Option<NameFilter>, long_poll: Duration) -> Self {
         Self {
             lister,
             groups,

@@ -11,6 +11,7 @@ use truemirror_config::Config;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
 
 use super::report::{CheckReport, Verdict};
@@ -42,8 +43,12 @@ pub(super) async fn check(
     let inspector = Inspector::new(
         config,
         mirror,
-        [&pair.source.cluster, &pair.destination.cluster],
-        (pair.states, pair.upstream),
+        BySide {
+            source: &pair.source.cluster,
+            destination: &pair.destination.cluster,
+        },
+        pair.states,
+        pair.upstream,
         pairing,
     );
     let verdicts = inspector.inspect(Depth::Findings, TIMEOUT).await;

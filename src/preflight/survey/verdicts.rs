@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Pairing, ReadModel, Upstream};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
 use truemirror_kafka::cluster::{Cluster, Topics};
 use truemirror_readiness::{Depth, Finding, Inspector, Severity, Verdict};
@@ -77,8 +78,12 @@ async fn of_mirror(
     let mut verdicts = Inspector::new(
         config,
         mirror,
-        [&source, &destination],
-        (&states, &upstream),
+        BySide {
+            source: &source,
+            destination: &destination,
+        },
+        &states,
+        &upstream,
         pairing.map(Arc::new),
     )
     .inspect(depth, patience)
