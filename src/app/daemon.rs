@@ -220,8 +220,8 @@ impl<'a> Startup<'a> {
         Ok((handle, cluster))
     }
 
-    /// Starts the watch over the state topic, the probes and the verdicts. Returns why the state topic
-    /// takes no writes.
+    /// Starts the watch over the state topic, the probes and the verdicts. Returns why the state
+    /// topic takes no writes.
     fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
         let destination = &self.config.destination;
         let (shown, state_error) = watch::channel(None);

@@ -1,5 +1,5 @@
-//! What the parts of the process show of themselves: readiness, status, and gauges that are computed
-//! at each request. Must not change anything but gauges.
+//! What the parts of the process show of themselves: readiness, status, and gauges that are
+//! computed at each request. Must not change anything but gauges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -420,8 +420,8 @@ fn recorded_mirrors<'n>(
     recorded
 }
 
-/// Sets the gauge of the stopped topics whose source has got further records. Its label has only the
-/// first producer, so that a further one does not begin another series.
+/// Sets the gauge of the stopped topics whose source has got further records. Its label has only
+/// the first producer, so that a further one does not begin another series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     let mirrors = model.mirrors().into_keys();
     let late_writes: Vec<_> = mirrors

@@ -98,7 +98,11 @@ pub(super) fn read(
 
     if prefix.is_empty() && !ignored.is_empty() {
         let keys = listing(&ignored, properties);
-        info!(file = %file.display(), %keys, "truemirror ignores these keys of the properties file");
+        info!(
+            file = %file.display(),
+            %keys,
+            "truemirror ignores these keys of the properties file"
+        );
     }
     Ok(security)
 }
@@ -212,6 +216,7 @@ fn take_one_of(settings: &mut Settings<'_>, names: &[&str], allowed: &[&str]) ->
 fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     let protocols = ["TLS", "SSL", "TLSv1.2", "TLSv1.3"];
     take_one_of(settings, &["ssl.protocol"], &protocols);
+
     if let Some(versions) = settings.take(&["ssl.enabled.protocols"])
         && !versions
             .text
@@ -226,8 +231,10 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
         &["enable.ssl.certificate.verification"],
         &["true"],
     );
+
     // An empty path would mean the authorities of the system.
     settings.refuse_empty("ssl.truststore.location", "the path of a trust store");
+
     // Java switches the check off by an empty value, librdkafka by "none".
     let verify_hostname = !settings.has(HOST_NAMES)
         || take_one_of(settings, &[HOST_NAMES], &["https", "none"]).as_deref() == Some("https");

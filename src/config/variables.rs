@@ -7,15 +7,20 @@ use super::properties::Properties;
 /// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it
 /// is if that fails.
 pub fn resolved(value: &str, properties: &Properties) -> String {
-    let found = resolve(value, properties);
-    found.map_or_else(|_| value.to_owned(), |found| found.text.trim().to_owned())
+    match resolve(value, properties) {
+        Ok(resolved) => resolved.text.trim().to_owned(),
+        Err(_) => value.to_owned(),
+    }
 }
 
 /// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its
 /// tables.
 pub fn variable_remedy(key: &str, value: &str) -> Option<String> {
     let (_, rest) = value.split_once("${")?;
-    rest.contains('}').then_some(())?;
+    if !rest.contains('}') {
+        return None;
+    }
+
     let stem = key.trim_end_matches("_file").trim_end_matches("_env");
     Some(match key {
         _ if stem.ends_with("password") || ["oauth_client_secret", "token"].contains(&stem) => {

@@ -78,8 +78,11 @@ fn mirror(described: &DescribedMirror) -> MirrorJson<'_> {
     });
     let partitions = described.topics.iter().flat_map(|topic| {
         // A process names an owner only for its own partitions.
-        let own = topic.partitions.iter().filter(|one| one.sidecar.is_some());
-        own.map(|one| partition(&topic.topic_name, one))
+        let own = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.sidecar.is_some());
+        own.map(|own| partition(&topic.topic_name, own))
     });
     MirrorJson {
         name: &described.mirror_name,
@@ -89,23 +92,23 @@ fn mirror(described: &DescribedMirror) -> MirrorJson<'_> {
     }
 }
 
-fn partition<'a>(topic: &'a str, one: &'a DescribedMirrorPartition) -> PartitionJson<'a> {
+fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> PartitionJson<'a> {
     PartitionJson {
         topic,
-        partition: one.partition_index,
-        state: &one.state_value,
-        reason: ReasonJson::of(one.error_message.as_deref()),
-        retry_attempt: one.retry_attempt.max(0),
-        next_retry_seconds: seconds(one.next_retry_ms),
-        permanent: one.retry_attempt < 0,
-        source_last_stable_offset: known(one.source_offset),
-        destination_high_watermark: known(one.destination_offset),
-        lag_records: known(one.lag),
-        undecided_records: known(one.undecided_records),
-        lag_seconds: seconds(one.lag_ms),
-        verified_share: fraction(one.verified_share),
-        verified_offset: known(one.verified_offset),
-        last_verified_seconds: seconds(one.last_verified_ms),
+        partition: described.partition_index,
+        state: &described.state_value,
+        reason: ReasonJson::of(described.error_message.as_deref()),
+        retry_attempt: described.retry_attempt.max(0),
+        next_retry_seconds: seconds(described.next_retry_ms),
+        permanent: described.retry_attempt < 0,
+        source_last_stable_offset: known(described.source_offset),
+        destination_high_watermark: known(described.destination_offset),
+        lag_records: known(described.lag),
+        undecided_records: known(described.undecided_records),
+        lag_seconds: seconds(described.lag_ms),
+        verified_share: fraction(described.verified_share),
+        verified_offset: known(described.verified_offset),
+        last_verified_seconds: seconds(described.last_verified_ms),
     }
 }
 

@@ -194,13 +194,13 @@ struct OpenTransactionJson {
     last_write_at_ms: Option<i64>,
 }
 
-fn transaction(open: &OpenTransaction) -> OpenTransactionJson {
+fn transaction(transaction: &OpenTransaction) -> OpenTransactionJson {
     OpenTransactionJson {
-        producer_id: open.producer_id.0,
-        producer_epoch: open.producer_epoch,
-        start_offset: open.start_offset,
-        started_at_ms: open.started_at_ms,
-        last_write_at_ms: open.last_write_at_ms,
+        producer_id: transaction.producer_id.0,
+        producer_epoch: transaction.producer_epoch,
+        start_offset: transaction.start_offset,
+        started_at_ms: transaction.started_at_ms,
+        last_write_at_ms: transaction.last_write_at_ms,
     }
 }
 
@@ -215,7 +215,7 @@ fn document<'s>(status: &'s Status, state_topic_error: Option<&'s str>) -> Statu
         mirrors: status
             .mirrors
             .iter()
-            .map(|one| mirror(one, status.recorded.get(&one.name)))
+            .map(|shown| mirror(shown, status.recorded.get(&shown.name)))
             .collect(),
     }
 }
@@ -254,14 +254,15 @@ fn cluster(cluster: &ClusterStatus) -> ClusterJson<'_> {
 }
 
 fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> MirrorJson<'s> {
-    let own = |one: &'s PartitionStatus| {
-        let desired = recorded.and_then(|mirror| mirror.topics.get(&one.topic));
-        partition(one, desired.copied())
+    let own = |status: &'s PartitionStatus| {
+        let desired = recorded.and_then(|mirror| mirror.topics.get(&status.topic));
+        partition(status, desired.copied())
     };
     let error = |error: &'s TopicError| TopicErrorJson {
         topic: &error.topic,
         reason: ReasonJson::of(Some(&error.reason)),
     };
+
     MirrorJson {
         name: &mirror.name,
         desired: recorded.and_then(RecordedMirror::desired).map(name_of),
@@ -295,9 +296,9 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
 }
 
 fn late_writes<'s>(topic: &'s str, writes: &'s LateWrites) -> LateWritesJson<'s> {
-    let producers = writes.producers.iter().map(|one| LateProducerJson {
-        producer_id: one.producer_id.0,
-        transactional_id: one.transactional_id.as_deref(),
+    let producers = writes.producers.iter().map(|producer| LateProducerJson {
+        producer_id: producer.producer_id.0,
+        transactional_id: producer.transactional_id.as_deref(),
     });
     LateWritesJson {
         topic,

@@ -57,7 +57,7 @@ impl Cursor {
     /// See [`ReadError`].
     pub async fn at(&mut self, offset: i64) -> Result<Option<Record>, ReadError> {
         while self.offset().await?.is_some_and(|next| next <= offset) {
-            if let Some(record) = self.records.next().filter(|one| one.offset == offset) {
+            if let Some(record) = self.records.next().filter(|record| record.offset == offset) {
                 return Ok(Some(record));
             }
         }
@@ -97,6 +97,6 @@ pub fn first_difference<R>(
     let differing = source
         .iter()
         .zip(destination)
-        .position(|(ours, theirs)| !same(ours, theirs));
+        .position(|(original, copy)| !same(original, copy));
     differing.or_else(|| (source.len() != destination.len()).then_some(shorter))
 }

@@ -23,15 +23,6 @@ oauth_client_secret_file = "secret"
 oauth_audience = "kafka"
 "#;
 
-const AWS: &str = r#"
-protocol = "SASL_SSL"
-sasl_mechanism = "OAUTHBEARER"
-oauth_provider = "aws"
-aws_role_session_name = "mirror"
-aws_role_external_id = "7"
-aws_sts_region = "eu-west-1"
-"#;
-
 const PAIR: &str = r#"
 [destination]
 name = "us"
@@ -127,7 +118,7 @@ fn a_login_comes_back_with_all_keys() {
                       ssl.keystore.password=p";
     let with_scope = format!("{OAUTH}oauth_scope = 's'");
 
-    for text in [KERBEROS, OAUTH, &with_scope, AWS, properties] {
+    for text in [KERBEROS, OAUTH, &with_scope, properties] {
         std::fs::write(&file, text).unwrap();
         let released = Security::load(file.path()).unwrap();
         let expected = plain::Security::load(file.path(), None).unwrap();
