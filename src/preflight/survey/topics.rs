@@ -105,26 +105,22 @@ pub(crate) async fn plan_topics(
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
     let mut topics = MirrorTopics::new();
-    let mut wanted: BTreeMap<Arc<str>, i32> = BTreeMap::new();
-    for (name, found) in pair.selected() {
-        if found.error.is_none() && !found.partitions.is_empty() {
-            wanted.insert(Arc::clone(name), count(found));
+    let mut requested: BTreeMap<Arc<str>, i32> = BTreeMap::new();
+    for (name, metadata) in pair.selected() {
+        if metadata.error.is_none() && !metadata.partitions.is_empty() {
+            requested.insert(Arc::clone(name), count(metadata));
         } else {
             // `run` skips the topic while the source reports the error.
-            let message = format!("the source reports {} for the topic", found.error);
+            let message = format!("the source reports {} for the topic", metadata.error);
             let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
             let partitions = 0;
             topics.insert(Arc::clone(name), Topic::new(partitions, plan));
         }
     }
-    let names: Vec<Arc<str>> = wanted.keys().cloned().collect();
-    let there = |name: &&Arc<str>| pair.destination.metadata.topics.contains_key(*name);
-    let copied: Vec<Arc<str>> = names.iter().filter(there).cloned().collect();
-    let (source, destination) = tokio::join!(
-        configs(pair.source, &names),
-        configs(pair.destination, &copied)
-    );
-    let upstream = pair.upstream;
+
+    let names: Vec<Arc<str>> = requested.keys().cloned().collect();
+    let (source, destination) = configs_of_both(pair, &names).await;
+
     pair.states
         .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
     let other_prefix = pair.states.other_prefix(
@@ -132,29 +128,27 @@ pub(crate) async fn plan_topics(
         &pair.mirror.topics.filter.prefix,
         &pair.source.metadata,
     );
-    let source = source.into_iter().map(|(name, configs)| {
-        let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));
-        (
-            name,
-            configs.map(|found| SourceTopic::new(found, &restored)),
-        )
-    });
-    let source: Described<SourceTopic> = source.collect();
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
-    let together = |one: &str, other: &str| pair.mirror.topics.filter.selects_together(one, other);
+    let together =
+        |first: &str, second: &str| pair.mirror.topics.filter.selects_together(first, second);
     let mut missing = Vec::new();
     let acts = pairing
         .map(|pairing| pairing.plan().topics)
         .unwrap_or_default();
-    let there = upstream
+    let there = pair
+        .upstream
         .model()
         .zip(pair.destination.metadata.cluster_id.as_ref());
-    for (name, partitions) in wanted {
+
+    for (name, partitions) in requested {
         let here = pair.destination.metadata.topics.get(&name);
         let known = pair.states.topic(&mirror, &name);
-        let begins = taken.get(&name).filter(|_| known.is_none());
-        let rival = pair.states.rival(&mirror, &name);
-        let rival = rival.or_else(|| begins.cloned());
+        // An earlier mirror of this run is a rival only for a topic that this mirror does not have yet.
+        let mut rival = pair.states.rival(&mirror, &name);
+        if rival.is_none() && known.is_none() {
+            rival = taken.get(&name).cloned();
+        }
+
         let mut known = known.unwrap_or_default();
         let waits = match acts.get(&name).map(|topic| topic.act) {
             Some(Act::Claim) => {
@@ -166,42 +160,46 @@ pub(crate) async fn plan_topics(
             Some(Act::Copy) | None => None,
         };
 
+        // The first obstacle decides. `None` is a topic that has to be created.
         let plan = if let Some(text) = &other_prefix {
-            Err(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
+            Some(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
         } else if let (Some(pairing), Some(reason)) = (pairing, waits) {
-            Err(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
+            Some(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
         } else if known.desired != DesiredState::Mirroring {
-            Ok(Some(TopicPlan::Leave(known.desired)))
+            Some(TopicPlan::Leave(known.desired))
         } else if let Some(back) =
             there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop())
         {
-            Err(TopicPlan::Taken(mirror_loop(&back)))
+            Some(TopicPlan::Taken(mirror_loop(&back)))
         } else if let Some(rival) = rival {
-            Err(TopicPlan::Taken(refused_for(&rival)))
+            Some(TopicPlan::Taken(refused_for(&rival)))
         } else if here.is_none()
             && pairing.is_none()
             && pair.states.holds_back(&mirror, &name, together)
         {
-            Ok(Some(TopicPlan::Leave(DesiredState::Stopped)))
+            Some(TopicPlan::Leave(DesiredState::Stopped))
         } else if let Some(other) = here.and_then(|here| {
             let on_divergence = pair.mirror.policy.on_divergence;
             pair.states
                 .owned_since(&mirror, &name, here.topic_id, on_divergence)
         }) {
-            let message = belongs_to_its_owner(&mirror, &name, &other);
-            Err(TopicPlan::Taken(message))
+            Some(TopicPlan::Taken(belongs_to_its_owner(
+                &mirror, &name, &other,
+            )))
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;
-            existing(&name, partitions, here, &source, &destination, known)
+            existing(&name, partitions, here, &source, &destination, known).unwrap_or_else(Some)
         };
+
         match plan {
-            Ok(Some(plan)) | Err(plan) => {
+            Some(plan) => {
                 topics.insert(name, Topic::new(partitions, plan));
             }
-            Ok(None) => missing.push((name, partitions)),
+            None => missing.push((name, partitions)),
         }
     }
+
     let created = stream::iter(missing)
         .map(|(name, partitions)| {
             let source = &source;
@@ -212,6 +210,7 @@ pub(crate) async fn plan_topics(
         })
         .buffer_unordered(VALIDATED_AT_ONCE);
     topics.extend(created.collect::<Vec<_>>().await);
+
     let earlier = Earlier {
         mirror: &mirror,
         here: pair.states,
@@ -221,6 +220,27 @@ pub(crate) async fn plan_topics(
         topic.has_write_fence = earlier.has_write_fence(name);
     }
     topics
+}
+
+/// The configs of `names` at the source, and those of their existing copies.
+async fn configs_of_both(
+    pair: &Pair<'_>,
+    names: &[Arc<str>],
+) -> (Described<SourceTopic>, Described) {
+    let has_copy = |name: &&Arc<str>| pair.destination.metadata.topics.contains_key(*name);
+    let copied: Vec<Arc<str>> = names.iter().filter(has_copy).cloned().collect();
+    let (source, destination) = tokio::join!(
+        configs(pair.source, names),
+        configs(pair.destination, &copied)
+    );
+
+    let source = source.into_iter().map(|(name, configs)| {
+        let topic_id = pair.source.metadata.topic_id(&name);
+        let restored = pair.upstream.restored(&name, topic_id);
+        let topic = configs.map(|configs| SourceTopic::new(configs, &restored));
+        (name, topic)
+    });
+    (source.collect(), destination)
 }
 
 /// The pair of the mirror, with all facts for its plan.
@@ -251,15 +271,15 @@ pub(crate) fn count(topic: &TopicMetadata) -> i32 {
 pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
 
 pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
-    let mut found = Described::new();
-    for some in names.chunks(DESCRIBED_AT_ONCE) {
+    let mut by_topic = Described::new();
+    for chunk in names.chunks(DESCRIBED_AT_ONCE) {
         let responses = async {
             let connection = connected.any().await?;
-            let responses = describe_configs(&connection, some, connected.timeout).await;
+            let responses = describe_configs(&connection, chunk, connected.timeout).await;
             responses.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
         };
         match responses.await {
-            Ok(responses) => found.extend(responses.into_iter().map(|(name, configs)| {
+            Ok(responses) => by_topic.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
                     let remedy = connected
                         .tools
@@ -270,19 +290,23 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
             })),
             Err(error) => {
                 let unknown = |name| (Arc::clone(name), Err(error.clone()));
-                found.extend(some.iter().map(unknown));
+                by_topic.extend(chunk.iter().map(unknown));
             }
         }
     }
-    found
+    by_topic
 }
 
-fn described<'d, C>(side: Side, name: &str, all: &'d Described<C>) -> Result<&'d C, TopicPlan> {
+fn described<'d, C>(
+    side: Side,
+    name: &str,
+    by_topic: &'d Described<C>,
+) -> Result<&'d C, TopicPlan> {
     let unknown = |found: &str, remedy: &str| {
         let found = format!("configs at the {side}: {found}");
         Err(TopicPlan::Unknown(SurveyError::new(found, remedy)))
     };
-    match all.get(name) {
+    match by_topic.get(name) {
         Some(Ok(configs)) => Ok(configs),
         Some(Err(SurveyError { found, remedy })) => unknown(found, remedy),
         None => unknown("the answer does not contain the topic", ""),
@@ -304,6 +328,7 @@ fn existing(
         let message = format!("the destination reports {} for the topic", here.error);
         return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
     }
+
     match (next_step(partitions, here.map(count)), here) {
         (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
         (TopicAction::Create, _) | (_, None) => Ok(None),
@@ -331,6 +356,7 @@ async fn create(
         Ok(configs) => configs.configs(&Configs::new()),
         Err(unknown) => return unknown,
     };
+
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
     let policy = Policy {
         config_exclude: &exclude,
@@ -343,6 +369,7 @@ async fn create(
         replication_factor: creation.replication_factor,
         configs: creation.configs.clone().into_iter().collect(),
     };
+
     let connected = pair.destination;
     let connection = match connected.controller().await {
         Ok(connection) => connection,
