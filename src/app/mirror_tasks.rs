@@ -199,7 +199,10 @@ impl MirrorBuilder<'_> {
         let pairing = if is_of_drill(&self.mirror.name) {
             None
         } else {
-            let clusters = [&context.source, &context.destination];
+            let clusters = BySide {
+                source: &context.source,
+                destination: &context.destination,
+            };
             Pairing::of(
                 self.config,
                 self.mirror,

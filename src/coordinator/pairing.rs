@@ -64,7 +64,7 @@ impl Pairing {
     pub fn of(
         config: &Config,
         mirror: &Mirror,
-        [source, destination]: [&Cluster; 2],
+        clusters: BySide<&Cluster>,
         here: &ReadModel,
         upstream: &Upstream,
     ) -> Option<Self> {
@@ -89,8 +89,8 @@ impl Pairing {
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter),
             here: here.clone(),
             upstream: upstream.clone(),
-            source: source.clone(),
-            destination: destination.clone(),
+            source: clusters.source.clone(),
+            destination: clusters.destination.clone(),
             is_absent: AtomicBool::new(false),
             first_active,
             listings: Mutex::default(),

@@ -10,7 +10,7 @@ use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failback::planner::{Act, WaitCause};
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
     ConfigChange, Creation, Policy, SourceConfigs, TopicAction, belongs_to_its_owner, creation,
@@ -245,7 +245,10 @@ async fn configs_of_both(
 
 /// The pair of the mirror, with all facts for its plan.
 pub(crate) async fn pairing(pair: &Pair<'_>) -> Option<Pairing> {
-    let clusters = [&pair.source.cluster, &pair.destination.cluster];
+    let clusters = BySide {
+        source: &pair.source.cluster,
+        destination: &pair.destination.cluster,
+    };
     let pairing = Pairing::of(
         pair.config,
         pair.mirror,

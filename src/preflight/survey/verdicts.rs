@@ -66,7 +66,16 @@ async fn of_mirror(
     let is_unread = matches!(here, Some((None, _)));
     let states = here.and_then(|(states, _)| states).unwrap_or_default();
     let upstream = Upstream::default();
-    let pairing = Pairing::of(config, mirror, [&source, &destination], &states, &upstream);
+    let pairing = Pairing::of(
+        config,
+        mirror,
+        BySide {
+            source: &source,
+            destination: &destination,
+        },
+        &states,
+        &upstream,
+    );
     if let Some((states, listing)) = there {
         if let Some(states) = states.filter(ReadModel::is_loaded) {
             upstream.set(topic, &states);
