@@ -273,9 +273,6 @@ impl OwnTurn {
     }
 }
 
-// Until all callers have the new name.
-pub use self::{AuthoredTurn as Fact, OwnTurn as OwnRound};
-
 #[cfg(test)]
 mod tests {
     use super::*;

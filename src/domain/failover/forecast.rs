@@ -262,9 +262,6 @@ impl Tail {
     }
 }
 
-// Until all callers have the new name.
-pub use self::UncommittedTransaction as Open;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -336,9 +336,6 @@ impl Ownership {
     }
 }
 
-// Until all callers have the new name.
-pub use self::{CommonRecords as Shared, judge_ends as first_look};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,6 +13,3 @@ pub mod state;
 pub mod switch;
 pub mod turn;
 pub mod values;
-
-// Until all callers have the new name.
-pub use self::turn as round;

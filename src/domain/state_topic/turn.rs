@@ -72,6 +72,3 @@ impl AuthoredTurn {
         self.author == Author::Itself && self.history.log_end.is_none()
     }
 }
-
-// Until all callers have the new name.
-pub use self::AuthoredTurn as Fact;

@@ -30,6 +30,3 @@ pub use self::placement::{RealBroker, is_added, is_stray, largest_rack, obeys_co
 pub use self::served_log::{Demand, Served, ServedLog, Unserved};
 pub use self::steps::{AbortReason, Aim, ShownReplicas, TakeoverStep, next, without_isr};
 pub use self::uploads::{Tiering, Uncuttable, Uploads};
-
-// Until all callers have the new name.
-pub use self::steps::{ShownReplicas as Shown, TakeoverStep as Step};

@@ -337,9 +337,6 @@ impl<R> OneByOne<R> {
     }
 }
 
-// Until all callers have the new name.
-pub use self::OwnValues as Own;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,8 +17,6 @@ pub use self::values::{
     ConfigChange, SourceConfigs, Values, is_copied, max_message_bytes, never_copied,
     tombstones_kept,
 };
-// Until all callers have the new name.
-pub use self::{ConfigChange as Wanted, TopicAction as Step, compare_topic_ids as sight};
 
 #[cfg(test)]
 mod tests {
