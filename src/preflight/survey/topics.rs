@@ -143,7 +143,7 @@ pub(crate) async fn plan_topics(
     for (name, partitions) in requested {
         let here = pair.destination.metadata.topics.get(&name);
         let known = pair.states.topic(&mirror, &name);
-        // An earlier mirror of this run is a rival only for a topic that this mirror does not have yet.
+        // An earlier mirror of this run is a rival only for a topic that this mirror lacks.
         let mut rival = pair.states.rival(&mirror, &name);
         if rival.is_none() && known.is_none() {
             rival = taken.get(&name).cloned();

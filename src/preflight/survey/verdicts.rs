@@ -16,15 +16,15 @@ use truemirror_readiness::{Depth, Finding, Inspector, Severity, Verdict};
 use super::state;
 use crate::mirrors::Endpoint;
 
-/// The verdicts on all mirrors of a file. A cluster that takes longer than `patience` counts as
+/// The verdicts on all mirrors of a file. A cluster that takes longer than `time_limit` counts as
 /// silent.
 #[boxed]
-pub async fn of_file(config: &Config, depth: Depth, patience: Duration) -> Vec<Verdict> {
-    let each = config
+pub async fn of_file(config: &Config, depth: Depth, time_limit: Duration) -> Vec<Verdict> {
+    let inspections = config
         .mirrors
         .iter()
-        .map(|mirror| Box::pin(of_mirror(config, mirror, depth, patience)));
-    join_all(each)
+        .map(|mirror| Box::pin(of_mirror(config, mirror, depth, time_limit)));
+    join_all(inspections)
         .await
         .into_iter()
         .flatten()
@@ -36,33 +36,33 @@ async fn of_mirror(
     config: &Config,
     mirror: &Mirror,
     depth: Depth,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Option<Vec<Verdict>> {
-    let [source, destination] = [
-        Endpoint::source(config, mirror),
-        Endpoint::destination(config),
-    ]
-    .map(|end| Cluster::new(end.options()).ok());
-    let source = source?;
-    let destination = destination?;
+    let source = Cluster::new(Endpoint::source(config, mirror).options());
+    let destination = Cluster::new(Endpoint::destination(config).options());
+    let source = source.ok()?;
+    let destination = destination.ok()?;
+
+    let needs_source = mirror.pair.is_some() || !mirror.topics.filter.prefix.is_empty();
     let topic = config.state.topic.as_str();
     let read = async |cluster: &Cluster| {
-        let listing = timeout(patience, cluster.refresh(Topics::All))
+        let listing = timeout(time_limit, cluster.refresh(Topics::All))
             .await
             .ok()?
             .ok()?;
-        Some((
-            state::content(&config.state, cluster, &listing, 2 * patience).await,
-            listing,
-        ))
+        let states = state::content(&config.state, cluster, &listing, 2 * time_limit).await;
+        Some((states, listing))
     };
     let (there, here) = tokio::join!(
         async {
-            (mirror.pair.is_some() || !mirror.topics.filter.prefix.is_empty()).then_some(())?;
+            if !needs_source {
+                return None;
+            }
             read(&source).await
         },
         read(&destination)
     );
+
     let is_unread = matches!(here, Some((None, _)));
     let states = here.and_then(|(states, _)| states).unwrap_or_default();
     let upstream = Upstream::default();
@@ -84,6 +84,7 @@ async fn of_mirror(
             pairing.look(&listing).await;
         }
     }
+
     let mut verdicts = Inspector::new(
         config,
         mirror,
@@ -95,9 +96,9 @@ async fn of_mirror(
         &upstream,
         pairing.map(Arc::new),
     )
-    .inspect(depth, patience)
+    .inspect(depth, time_limit)
     .await;
-    if let Some(own) = verdicts.first_mut().filter(|_| is_unread) {
+    if is_unread && let Some(own) = verdicts.first_mut() {
         let text = format!(
             "cannot read {topic} at {}, so the states of the topics are unknown",
             own.destination.name
@@ -109,6 +110,7 @@ async fn of_mirror(
             "run truemirror check",
         )];
     }
+
     tokio::join!(source.close(), destination.close());
     Some(verdicts)
 }
