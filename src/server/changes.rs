@@ -9,7 +9,7 @@ use truemirror_domain::shard::{Refusal, TopicChange};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicName, MirrorTopicResult, TopicsResponse};
 
-use super::call_error::{CallError, topic_response};
+use super::call_error::{CallError, topic_response, topic_result};
 use super::forwarding::{ForMirror, seen_offset};
 use super::mirror_service::MirrorService;
 
@@ -58,7 +58,7 @@ impl MirrorService {
         let mut results = Vec::new();
         for (name, response) in topics.into_iter().zip(responses) {
             let outcome = response.map(drop).map_err(CallError::from);
-            results.push(super::call_error::topic_result(name, outcome));
+            results.push(topic_result(name, outcome));
         }
         Ok(results)
     }
@@ -89,20 +89,5 @@ impl MirrorService {
     pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let model = self.states.model();
         model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
-    }
-}
-
-/// The form of a [`CallError`] in `recover`.
-pub(super) type Failure = (ErrorCode, Option<Arc<str>>);
-
-pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> MirrorTopicResult {
-    let outcome = outcome.map_err(|(code, message)| CallError { code, message });
-    super::call_error::topic_result(name, outcome)
-}
-
-impl MirrorService {
-    pub(super) fn known(&self, mirror: &Arc<str>) -> Result<(), Failure> {
-        self.check_mirror_exists(mirror)
-            .map_err(|error| (error.code, error.message))
     }
 }

@@ -106,8 +106,7 @@ impl Service for MirrorService {
         &self,
         request: RecoverMirrorTopicsRequest,
     ) -> RecoverMirrorTopicsResponse {
-        let outcome = self.recover(request).await;
-        topic_response(outcome.map_err(|(code, message)| CallError { code, message }))
+        topic_response(self.recover(request).await)
     }
 
     async fn delete_cluster_mirror(

@@ -4,114 +4,121 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{
-    DataLoss, MirrorPartition, PartitionValue, TopicValue,
-};
+use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest, TopicRemark,
 };
 use truemirror_wire::reason_text;
 
-use super::changes::{Failure, topic_result};
+use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
     pub(super) async fn recover(
         &self,
         request: RecoverMirrorTopicsRequest,
-    ) -> Result<Vec<MirrorTopicResult>, Failure> {
+    ) -> Result<Vec<MirrorTopicResult>, CallError> {
         let mirror = request.mirror_name;
-        self.known(&mirror)?;
+        self.check_mirror_exists(&mirror)?;
         let model = self.states.model();
-        let has_task = |topic: &Arc<str>| {
-            let is_alarmed = |known: TopicValue| {
-                known.late_writes().is_some()
-                    || (known.desired == DesiredState::Stopped
-                        && model.never_copied(&mirror, topic) > 0)
-            };
-            is_rescue_topic(topic)
-                || model
-                    .note(&NoteKind::FenceRemoved.of(&mirror, topic))
-                    .is_some()
-                || model.topic(&mirror, topic).is_some_and(is_alarmed)
-        };
+
         let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
             .partitions_of(&mirror)
             .into_iter()
             .filter(|(_, value)| is_recoverable(value))
             .collect();
-        let mut results: BTreeMap<Arc<str>, Result<(), Failure>> = BTreeMap::new();
+
+        let mut outcomes: BTreeMap<Arc<str>, Result<(), CallError>> = BTreeMap::new();
         for topic in request.topics {
-            let known = model.topic(&mirror, &topic.topic_name).is_some()
-                || is_rescue_topic(&topic.topic_name)
-                || failed
-                    .iter()
-                    .any(|(key, _)| key.partition.topic == topic.topic_name);
-            let outcome = known
-                .then_some(())
-                .ok_or_else(|| refused(&Refusal::UnknownTopic));
-            results.insert(topic.topic_name, outcome);
-        }
-        failed.retain(|(key, _)| results.contains_key(&key.partition.topic));
-        let mut only_alarmed: BTreeSet<Arc<str>> = results.keys().cloned().collect();
-        only_alarmed.retain(has_task);
-        let mut written = only_alarmed.clone();
-        written.retain(|topic| {
-            model
-                .topic(&mirror, topic)
-                .is_some_and(|known| known.late_writes().is_some())
-        });
-        for (key, _) in &failed {
-            only_alarmed.remove(&key.partition.topic);
-        }
-        if !request.dry_run {
-            let is_given_up = |value: &PartitionValue| {
-                value
-                    .error_message
-                    .as_deref()
-                    .is_some_and(|text| reason_text::decode(text).is(Code::RepairGivenUp))
+            let name = topic.topic_name;
+            let is_known = model.topic(&mirror, &name).is_some()
+                || is_rescue_topic(&name)
+                || failed.iter().any(|(key, _)| key.partition.topic == name);
+            let outcome = if is_known {
+                Ok(())
+            } else {
+                Err(Refusal::UnknownTopic.into())
             };
-            let given_up = failed.iter().filter(|(_, value)| is_given_up(value));
-            let given_up: BTreeSet<_> = given_up
+            outcomes.insert(name, outcome);
+        }
+        failed.retain(|(key, _)| outcomes.contains_key(&key.partition.topic));
+
+        // For a topic without a partition to retry, the response says what the request acknowledges.
+        let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
+        for topic in outcomes.keys() {
+            if let Some(remark) = self.task_of(&mirror, topic) {
+                remarks.insert(Arc::clone(topic), remark);
+            }
+        }
+        for (key, _) in &failed {
+            remarks.remove(&key.partition.topic);
+        }
+
+        if !request.dry_run {
+            let given_up: BTreeSet<_> = failed
+                .iter()
+                .filter(|(_, value)| is_repair_given_up(value))
                 .map(|(key, _)| Arc::clone(&key.partition.topic))
                 .collect();
-            // The model of the sender can be newer than that of the coordinator.
-            let mut alarmed: Vec<Arc<str>> = results.keys().cloned().collect();
-            alarmed
-                .retain(|topic| request.forwarded || has_task(topic) || given_up.contains(topic));
-            if let Err(failure) = self
-                .acknowledge(&mirror, &alarmed, given_up, request.forwarded)
-                .await
-            {
-                results.extend(
-                    alarmed
-                        .into_iter()
-                        .map(|topic| (topic, Err(failure.clone()))),
-                );
+
+            // A forwarded request counts for all its topics, because the model of its sender can be
+            // newer than that of the coordinator.
+            let mut to_acknowledge: Vec<Arc<str>> = outcomes.keys().cloned().collect();
+            to_acknowledge.retain(|topic| {
+                request.forwarded
+                    || self.task_of(&mirror, topic).is_some()
+                    || given_up.contains(topic)
+            });
+            let acknowledged = self
+                .acknowledge(&mirror, &to_acknowledge, given_up, request.forwarded)
+                .await;
+            if let Err(error) = acknowledged {
+                for topic in to_acknowledge {
+                    outcomes.insert(topic, Err(error.clone()));
+                }
             }
-            for (topic, failure) in self.recover_partitions(&mirror, failed).await {
-                results.insert(topic, Err(failure));
+
+            for (topic, error) in self.recover_partitions(&mirror, failed).await {
+                outcomes.insert(topic, Err(error));
             }
         }
-        let results = results.into_iter().map(|(name, outcome)| {
+
+        let results = outcomes.into_iter().map(|(name, outcome)| {
             let mut result = topic_result(name, outcome);
-            if result.error_code.is_none() && only_alarmed.contains(&result.name) {
-                let remark = if written.contains(&result.name) {
-                    TopicRemark::AcknowledgesWrites
-                } else {
-                    TopicRemark::AcknowledgesTask
-                };
-                result.set_remark(remark);
+            if result.error_code.is_none()
+                && let Some(remark) = remarks.get(&result.name)
+            {
+                result.set_remark(*remark);
             }
             result
         });
         Ok(results.collect())
+    }
+
+    /// What an operator must still acknowledge about the topic: writes to the source after the
+    /// stop, a rescue topic, a write fence that somebody has removed, or an incomplete copy.
+    fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
+        let model = self.states.model();
+        let record = model.topic(mirror, topic);
+        if record
+            .as_ref()
+            .is_some_and(|record| record.late_writes().is_some())
+        {
+            return Some(TopicRemark::AcknowledgesWrites);
+        }
+
+        let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
+        let is_incomplete = is_stopped && model.never_copied(mirror, topic) > 0;
+        let is_fence_removed = model
+            .note(&NoteKind::FenceRemoved.of(mirror, topic))
+            .is_some();
+        (is_rescue_topic(topic) || is_fence_removed || is_incomplete)
+            .then_some(TopicRemark::AcknowledgesTask)
     }
 
     /// Ends the tasks of topics and allows the repairs that were `given_up`, at the coordinator of
@@ -122,10 +129,11 @@ impl MirrorService {
         topics: &[Arc<str>],
         given_up: BTreeSet<Arc<str>>,
         is_forwarded: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         if topics.is_empty() {
             return Ok(());
         }
+
         let names = topics.iter().cloned();
         let request = RecoverMirrorTopicsRequest {
             mirror_name: Arc::clone(mirror),
@@ -136,18 +144,18 @@ impl MirrorService {
             forwarded: true,
         };
         if !is_forwarded && let Some(response) = self.states.forward(mirror, &request).await {
-            let response = response.map_err(unavailable)?;
-            let outcome = response.error_code.ok();
-            return outcome.map_err(|code| (code, response.error_message));
+            let response = response?;
+            return response.error_code.ok().map_err(|code| CallError {
+                code,
+                message: response.error_message,
+            });
         }
+
         let allowing =
             self.states
                 .set_notes(mirror, given_up.into_iter().collect(), Note::RepairAllowed);
-        allowing.await.map_err(unavailable)?;
-        self.states
-            .acknowledge(mirror, topics.to_vec())
-            .await
-            .map_err(unavailable)
+        allowing.await?;
+        Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 
     /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give
@@ -157,33 +165,36 @@ impl MirrorService {
         &self,
         mirror: &Arc<str>,
         mut failed: Vec<(MirrorPartition, PartitionValue)>,
-    ) -> Vec<(Arc<str>, Failure)> {
+    ) -> Vec<(Arc<str>, CallError)> {
         let states = &self.states;
         let mut failures = Vec::new();
         for may_repeat in [true, true, false] {
             let writes = failed
                 .iter()
-                .map(|(key, value)| (key.clone(), recovery(value)));
-            let writes = writes.collect();
+                .map(|(key, value)| (key.clone(), recovery(value)))
+                .collect();
             let responses = states.write(mirror, writes).await;
+
             let mut changed = Vec::new();
             for ((key, _), response) in failed.drain(..).zip(responses) {
                 match response {
                     Ok(Ok(_)) => {}
                     Ok(Err(_)) if may_repeat => changed.push(key),
-                    Ok(Err(refusal)) => failures.push((key.partition.topic, refused(&refusal))),
-                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
+                    Ok(Err(refusal)) => failures.push((key.partition.topic, refusal.into())),
+                    Err(cause) => failures.push((key.partition.topic, cause.into())),
                 }
             }
+
             if changed.is_empty() {
                 break;
             }
+
             let responses = states.read(mirror, changed.clone()).await;
             for (key, response) in changed.into_iter().zip(responses) {
                 match response {
                     Ok((Some(value), _)) if is_recoverable(&value) => failed.push((key, value)),
                     Ok(_) => {}
-                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
+                    Err(cause) => failures.push((key.partition.topic, cause.into())),
                 }
             }
         }
@@ -193,6 +204,13 @@ impl MirrorService {
 
 fn is_recoverable(value: &PartitionValue) -> bool {
     value.state == PartitionState::Failed || !value.doubts.is_empty()
+}
+
+fn is_repair_given_up(value: &PartitionValue) -> bool {
+    value
+        .error_message
+        .as_deref()
+        .is_some_and(|text| reason_text::decode(text).is(Code::RepairGivenUp))
 }
 
 /// The write that retries a FAILED partition and acknowledges its doubts.
@@ -209,6 +227,7 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
         }
         state => state,
     };
+
     PartitionWrite {
         state: failed.then_some(retried_as),
         expected_state_epoch: Some(value.state_epoch),
