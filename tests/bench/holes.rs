@@ -30,26 +30,28 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use truemirror::domain::types::{
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{
     BatchHeader, BrokerId, Codec, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
 };
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, TopicMetadata, Topics};
-use truemirror::kafka::connection::Connection;
-use truemirror::kafka::offsets::delete_records;
-use truemirror::wire::api::produce::{
+use truemirror_kafka::cluster::leaders::TopicMetadata;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::offsets::delete_records;
+use truemirror_wire::api::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
-use truemirror::wire::api::txn_markers::{
+use truemirror_wire::api::txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use truemirror::wire::batch::{ProducerStamp, rewrite_header};
-use truemirror::wire::bounded::Reader;
-use truemirror::wire::empties::Empties;
-use truemirror::wire::encode::{BatchOptions, encode_batch};
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::frame::{RequestFrame, decode_response, response_correlation_id};
-use truemirror::wire::records::Record;
-use truemirror::wire::schema::{RecordSlices, Request};
+use truemirror_wire::batch::{ProducerStamp, rewrite_header};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::empties::Empties;
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestFrame, decode_response, response_correlation_id};
+use truemirror_wire::records::Record;
+use truemirror_wire::schema::{RecordSlices, Request};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::time::{ClockId, clock_gettime};
-use truemirror::domain::types::Codec;
-use truemirror::wire::batch::RawBatch;
-use truemirror::wire::encode::{BatchOptions, encode_raw_batch};
-use truemirror::wire::join::join;
-use truemirror::wire::records::Record;
+use truemirror_domain::types::Codec;
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::encode::{BatchOptions, encode_raw_batch};
+use truemirror_wire::join::join;
+use truemirror_wire::records::Record;
 
 const LINE_BYTES: usize = 200;
 const TOTAL_BYTES: usize = 30_000_000;

@@ -20,13 +20,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use truemirror::domain::types::{BrokerId, ProducerEpoch, ProducerId, Sequence, TopicId};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, TopicMetadata, Topics};
-use truemirror::kafka::connection::Connection;
-use truemirror::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use truemirror::wire::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use truemirror::wire::batch::{Batches, ProducerStamp, rewrite_header};
-use truemirror::wire::schema::RecordSlices;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{BrokerId, ProducerEpoch, ProducerId, Sequence, TopicId};
+use truemirror_kafka::cluster::leaders::TopicMetadata;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use truemirror_wire::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use truemirror_wire::batch::{Batches, ProducerStamp, rewrite_header};
+use truemirror_wire::schema::RecordSlices;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

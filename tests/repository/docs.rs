@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory};
 use regex::Regex;
-use truemirror::config::{Config, Security};
 use truemirror_cli::CommandLine;
+use truemirror_config::{Config, Security};
 use truemirror_domain::reasons::Code;
 
 /// A reader who is in a hurry reads no more.
@@ -359,11 +359,11 @@ fn every_configuration_is_one_that_the_program_takes() {
             // A file for --command-config has keys and no table.
             let fault = if block.lines().any(|line| line.starts_with('[')) {
                 let text = completed(block).replace("/etc/kafka", kafka.path().to_str().unwrap());
-                Config::parse(&name, &text).err()
+                Config::parse(&name, &text, None).err()
             } else {
                 let file = tempfile::NamedTempFile::new().unwrap();
                 fs::write(file.path(), block).unwrap();
-                Security::load(file.path()).err()
+                Security::load(file.path(), None).err()
             };
             faults.extend(fault.map(|fault| format!("{fault}\n{block}")));
         }

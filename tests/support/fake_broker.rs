@@ -13,11 +13,11 @@ use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use truemirror::wire::api::admin::text;
-use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use truemirror::wire::bounded::Reader;
-use truemirror::wire::frame::{RequestHeader, SegmentedFrame, encode_response};
-use truemirror::wire::schema::Request;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::frame::{RequestHeader, SegmentedFrame, encode_response};
+use truemirror_wire::schema::Request;
 
 /// One request as it came.
 #[derive(Debug)]

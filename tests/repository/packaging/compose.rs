@@ -7,8 +7,8 @@ use std::process::Command;
 
 use regex::Regex;
 use serde_json::{Value, json};
-use truemirror::cli::DEFAULT_CONFIG;
-use truemirror::config::Config;
+use truemirror_config::Config;
+use truemirror_terminal::arguments::DEFAULT_CONFIG;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -102,7 +102,7 @@ fn the_programs_find_each_other() {
     let volume = &services["truemirror"]["volumes"][0];
     let inside = Path::new(DEFAULT_CONFIG).strip_prefix(text(&volume["target"]));
     let file = Path::new(text(&volume["source"])).join(inside.unwrap());
-    let config = Config::load(&file).unwrap_or_else(|faults| panic!("{faults}"));
+    let config = Config::load(&file, None).unwrap_or_else(|faults| panic!("{faults}"));
     let mirror = &config.mirrors[0];
     let sides = [
         ("source", &mirror.source.bootstrap_servers),

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
-use truemirror::config::OnUnselected;
+use truemirror_config::OnUnselected;
 
 use super::kubernetes::{configuration, kustomized, of_kind, rendered, root};
 

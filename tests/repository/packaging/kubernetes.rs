@@ -9,8 +9,8 @@ use std::process::Command;
 use clap::Parser;
 use regex::Regex;
 use serde_json::{Value, json};
-use truemirror::config::{Config, Security};
 use truemirror_cli::CommandLine;
+use truemirror_config::{Config, Security};
 
 const SETS: [&str; 3] = ["one", "strimzi", "strimzi/source"];
 
@@ -66,7 +66,8 @@ fn texts(list: &Value) -> BTreeSet<&str> {
 /// The configuration that the processes of a set share.
 pub(super) fn configuration(all: &[Value]) -> Config {
     let text = of_kind(all, "ConfigMap")[0]["data"]["truemirror.toml"].as_str();
-    Config::parse("truemirror.toml", text.unwrap()).unwrap_or_else(|faults| panic!("{faults}"))
+    Config::parse("truemirror.toml", text.unwrap(), None)
+        .unwrap_or_else(|faults| panic!("{faults}"))
 }
 
 /// The files that a security table names.
@@ -77,6 +78,7 @@ fn files(security: &Security) -> Vec<PathBuf> {
         let ours = identity.flat_map(|one| [one.cert_file.clone(), one.key_file.clone()]);
         tls.ca_file.iter().cloned().chain(ours).collect::<Vec<_>>()
     })
+    .flat_map(|location| location.files())
     .collect()
 }
 

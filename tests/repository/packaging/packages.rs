@@ -9,8 +9,8 @@ use std::process::Command;
 
 use clap::CommandFactory;
 use serde_json::Value;
-use truemirror::config::Config;
 use truemirror_cli::CommandLine;
+use truemirror_config::Config;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -101,7 +101,7 @@ fn the_tree_is_complete(tree: &Path) {
         run("sh", &["-n", &format!("DEBIAN/{script}")], tree);
     }
     let documents = tree.join("usr/share/doc/truemirror");
-    Config::load(&documents.join("examples/truemirror.example.toml")).unwrap();
+    Config::load(&documents.join("examples/truemirror.example.toml"), None).unwrap();
     let licences = fs::read_to_string(documents.join("LICENSES-third-party.txt")).unwrap();
     assert!(licences.contains("\nrustls 0."), "{licences}");
     // A page for the program and one for each command, which names its options.

@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
-use truemirror::cli::{
-    Cli, exit, {self},
-};
+use truemirror_cli::{CommandLine, exit};
+use truemirror_terminal::arguments::DEFAULT_CONFIG;
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("deploy/systemd/truemirror.service")
@@ -75,11 +74,11 @@ fn it_starts_the_daemon_and_not_again_where_that_does_not_help() {
     let start = only("ExecStart");
     let words: Vec<&str> = start.split(' ').collect();
     assert_eq!(words.first(), Some(&"/usr/local/bin/truemirror"));
-    let command = Cli::try_parse_from(&words).unwrap().command;
-    let cli::Command::Run(args) = command else {
+    let command = CommandLine::try_parse_from(&words).unwrap().command;
+    let truemirror_cli::Command::Run(args) = command else {
         panic!("not run: {command:?}");
     };
-    assert_eq!(args.config, PathBuf::from(cli::DEFAULT_CONFIG));
+    assert_eq!(args.config, PathBuf::from(DEFAULT_CONFIG));
     assert_eq!(
         only("RestartPreventExitStatus"),
         format!("{} {}", exit::USAGE, exit::BAD_CONFIG)

@@ -2,6 +2,7 @@
 //! a15f72d. It stops compiling when an item loses its path, a signature changes, or an exhaustive
 //! type gets a variant or a field.
 
+mod adapters;
 mod configuration;
 
 use std::collections::BTreeSet;

@@ -7,7 +7,8 @@ pub(crate) mod source;
 
 use std::fs;
 
-use truemirror::config::Config;
+use regex::Regex;
+use truemirror_config::Config;
 
 use self::source::{code, files, module, report, root};
 
@@ -99,6 +100,31 @@ fn no_test_of_the_program_configures_a_cloud_login() {
     report(&faults);
 }
 
+/// The released paths lead to frozen copies, which lack what the program has gained since.
+#[test]
+fn only_the_tests_of_the_released_api_use_its_paths() {
+    const ALLOWED: [&str; 2] = [
+        "tests/repository/released_api/",
+        "tests/with_brokers/security/released_program.rs",
+    ];
+    // The targets of log lines look like these paths, but stand in strings.
+    let string_or_comment = Regex::new(r#""(\\.|[^"\\])*"|//.*"#).unwrap();
+    let released_path = Regex::new(r"\btruemirror::|\b(use|crate) truemirror\b").unwrap();
+
+    let mut faults = Vec::new();
+    for (name, text) in [files("tests", ".rs"), files("deploy", ".rs")].concat() {
+        if ALLOWED.iter().any(|allowed| name.starts_with(allowed)) {
+            continue;
+        }
+        for (number, line) in (1..).zip(text.lines()) {
+            if released_path.is_match(&string_or_comment.replace_all(line, "")) {
+                faults.push(format!("{name}:{number}: use the member crate"));
+            }
+        }
+    }
+    report(&faults);
+}
+
 #[test]
 fn no_line_ends_with_a_space() {
     let mut all = sources();
@@ -129,7 +155,7 @@ fn no_line_ends_with_a_space() {
 #[test]
 fn shipped_configurations_parse() {
     for (name, _) in files("config", ".toml") {
-        if let Err(errors) = Config::load(&root().join(&name)) {
+        if let Err(errors) = Config::load(&root().join(&name), None) {
             panic!("{errors}");
         }
     }

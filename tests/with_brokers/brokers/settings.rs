@@ -11,9 +11,7 @@ mod long {
 
     use crate::configs::quotas::set_quota;
     use crate::records::transactions_and_gaps::{CLEANED_AT_ONCE, cleaned};
-    use crate::security::acls::{
-        ALLOW, CLUSTER, LITERAL, rule, {self},
-    };
+    use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
     use crate::security::connections::cluster;
     use crate::support::daemon::{Daemon, config};
     use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};

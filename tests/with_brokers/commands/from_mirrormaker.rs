@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use truemirror::config::Config;
+use truemirror_config::Config;
 
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::offline;
@@ -57,7 +57,7 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
         assert!(printed.contains(wanted), "{wanted}: {printed}");
     }
     assert!(!printed.contains("authorizer"), "{printed}");
-    let config = Config::load(&file).unwrap();
+    let config = Config::load(&file, None).unwrap();
     let groups = &config.mirrors[0].groups.filter;
     assert!(groups.matches(&format!("{equal}-1")) && !groups.matches("other"));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::Instant;
-use truemirror::config::Config;
+use truemirror_config::Config;
 
 use crate::security::connections::{login_pair, tls_pair};
 use crate::support::HANG;
@@ -32,7 +32,7 @@ async fn init(file: &Path, arguments: &[&str]) -> Output {
 /// What `init` wrote, which loads, with ports and names of our own behind it: other tests share the
 /// clusters and this machine.
 fn with_own_names(file: &Path, topic: &str) -> String {
-    Config::load(file).unwrap_or_else(|faults| panic!("{faults}"));
+    Config::load(file, None).unwrap_or_else(|faults| panic!("{faults}"));
     let written = std::fs::read_to_string(file).unwrap();
     let state = state_topic(&[topic]);
     format!(
@@ -91,7 +91,7 @@ pub(crate) async fn begin() -> Duration {
     assert_eq!(std::fs::read_to_string(&file).unwrap(), before);
     let output = init(&file, &[&ends[..], &["--force", "-m", "again"]].concat()).await;
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-    let config = Config::load(&file).unwrap();
+    let config = Config::load(&file, None).unwrap();
     assert_eq!(config.mirrors[0].name, "again");
     assert!(config.mirrors[0].topics.filter.matches(&topic));
     took
@@ -143,7 +143,7 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
     let output = init(&file, &arguments).await;
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{printed}");
-    let config = Config::load(&file).unwrap();
+    let config = Config::load(&file, None).unwrap();
     assert_eq!(config.mirrors[0].source.security.protocol(), "SSL");
     assert_eq!(config.destination.security.protocol(), "SASL_PLAINTEXT");
     assert_accepted(&with_own_names(&file, &topic), &directory).await;
@@ -238,7 +238,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     assert_eq!(output.status.code(), Some(0), "{seen}");
     assert!(!seen.contains(PASSWORD), "{seen}");
     assert!(seen.contains("login as \"mirror\" was refused"), "{seen}");
-    let config = Config::load(&file).unwrap();
+    let config = Config::load(&file, None).unwrap();
     assert_eq!(config.mirrors[0].name, "asked");
     let stored = directory.path().join("truemirror.destination-password");
     assert_eq!(std::fs::read_to_string(&stored).unwrap(), PASSWORD);

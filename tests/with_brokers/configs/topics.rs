@@ -12,22 +12,23 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use truemirror::config::{NameFilter, NamePatterns};
-use truemirror::coordinator::{CoordinatorParts, Coordinators, Handle, StateTopic};
-use truemirror::domain::assign::{STATE_TOPIC, Work};
-use truemirror::domain::desired::{Hold, TopicEntry, TopicGate, TopicSet};
-use truemirror::domain::read_only::ReadOnlyPolicy;
-use truemirror::domain::recreate::OnDivergence;
-use truemirror::domain::types::{TopicId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side};
-use truemirror::kafka::contact::Contact;
-use truemirror::kafka::group::{GroupMember, GroupOptions, Identity};
-use truemirror::metrics::Metrics;
-use truemirror::sync::configs;
-use truemirror::sync::context::MirrorContext;
-use truemirror::sync::jobs::Jobs;
-use truemirror::sync::read_only::ReadOnly;
-use truemirror::sync::topics::{TopicsError, TopicsOptions, run};
+use truemirror_config::{NamePatterns, OnUnselected, TopicFilter};
+use truemirror_coordinator::{CoordinatorParts, Coordinators, Handle, StateTopic, Upstream};
+use truemirror_domain::assign::{STATE_TOPIC, Work};
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::side::Side;
+use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions};
+use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
+use truemirror_metrics::Metrics;
+use truemirror_sync::access::read_only::ReadOnly;
+use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::jobs::Jobs;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::topics::{TopicsError, TopicsOptions, run};
 
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::producer::{Producer, ProducerOptions, records};
@@ -101,7 +102,7 @@ fn coordinators(destination: &KafkaCluster) -> (GroupMember, Coordinators, Handl
         watch::channel(Some(work.into())).1,
     );
     let (coordinators, states) = Coordinators::new(CoordinatorParts {
-        to_peers: truemirror::kafka::dial::Secured::default(),
+        to_peers: truemirror_kafka::network::dial::Secured::default(),
         cluster: cluster(destination, Side::Destination),
         topic: StateTopic {
             name: unique("state").into(),
@@ -163,9 +164,9 @@ impl Topics {
         let read_only = ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect);
         let options = TopicsOptions {
             fingerprint: 1,
-            filter: NameFilter {
+            filter: TopicFilter {
                 include: patterns(include),
-                exclude: NamePatterns::default(),
+                ..TopicFilter::default()
             },
             earlier: Vec::new(),
             config_exclude: patterns(config_exclude),
@@ -181,7 +182,14 @@ impl Topics {
         };
         coordinating.spawn(coordinators.run(stop.clone()));
         let mut running = JoinSet::new();
-        running.spawn(run(context, options, sender, asked));
+        running.spawn(run(
+            context,
+            options,
+            Upstream::default(),
+            OnUnselected::default(),
+            sender,
+            asked,
+        ));
         Self {
             sets,
             hold_wanted,
@@ -394,7 +402,13 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
     let context = context(source, destination, set, states, interval);
     context.source_contact.answered();
     let mut running = JoinSet::new();
-    running.spawn(configs::run(context, NamePatterns::default(), hold));
+    let configs = ConfigSync {
+        context,
+        exclude: NamePatterns::default(),
+        hold,
+        upstream: Upstream::default(),
+    };
+    running.spawn(configs.run());
     // It is looked at again and again, and so is the other one.
     for _ in 0..2 {
         let topic = timeout(HANG, asked.recv()).await.unwrap().unwrap();

@@ -12,18 +12,19 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Value, json};
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::types::TopicId;
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
-use truemirror::kafka::peer::Peers;
-use truemirror::wire::mirror_rpc::{
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Topics};
+use truemirror_kafka::network::peer::Peers;
+use truemirror_wire::mirror_rpc::{
     WriteMirrorStatesPartition, WriteMirrorStatesRequest, WriteMirrorStatesTopic,
 };
 
 use crate::commands::init::TYPIST;
 use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule, {self},
+    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule,
 };
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::messages::MetadataRequest;
 use serde_json::Value;
-use truemirror::domain::route;
-use truemirror::domain::types::TopicPartition;
+use truemirror_domain::state_topic::route;
+use truemirror_domain::types::TopicPartition;
 
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::states::fixtures::{STATE_PARTITIONS, make_state_topic};

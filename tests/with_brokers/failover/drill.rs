@@ -4,8 +4,8 @@
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use serde_json::Value;
-use truemirror::wire::api::admin::text;
-use truemirror::wire::api::list_offsets::ListOffsetsRequest;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::list_offsets::ListOffsetsRequest;
 
 use crate::security::acls::{all, guarded_pair};
 use crate::support::daemon::{Daemon, config};

@@ -1,7 +1,7 @@
 //! Deployments that know nothing of each other at one destination, and a host whose clock is wrong.
 //! Must not look into the daemon.
 
-use truemirror::domain::route::of_mirror;
+use truemirror_domain::state_topic::route::of_mirror;
 
 use crate::states::fixtures::make_state_topic;
 use crate::support::daemon::{Daemon, config, member, state_topic};

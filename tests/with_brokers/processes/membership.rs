@@ -11,10 +11,11 @@ use tokio::sync::{RwLock, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use truemirror::domain::assign::{STATE_TOPIC, Work};
-use truemirror::domain::types::{BrokerId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side};
-use truemirror::kafka::group::{
+use truemirror_domain::assign::{STATE_TOPIC, Work};
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions};
+use truemirror_kafka::membership::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, Membership, Wanted, boot_time,
 };
 

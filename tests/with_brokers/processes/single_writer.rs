@@ -9,8 +9,8 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
-use truemirror::domain::state_log::{StateKey, StateValue};
 use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_domain::state_topic::values::{StateKey, StateValue};
 use truemirror_wire::shard_record;
 
 /// State partitions of [`config`](crate::support::daemon::config).

@@ -12,9 +12,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, FetchRequest, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, StrBytes};
-use truemirror::domain::types::{Codec, ProducerEpoch, ProducerId};
-use truemirror::wire::encode::{BatchOptions, encode_batch};
-use truemirror::wire::records::Record;
+use truemirror_domain::types::{Codec, ProducerEpoch, ProducerId};
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::records::Record;
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};

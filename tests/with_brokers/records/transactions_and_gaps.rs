@@ -9,8 +9,8 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest};
 use kafka_protocol::protocol::StrBytes;
-use truemirror::domain::append::producer_id;
-use truemirror::domain::types::TopicPartition;
+use truemirror_domain::append::producer_id;
+use truemirror_domain::types::TopicPartition;
 
 use crate::support::checker::{CheckOptions, assert_equal, read_all};
 use crate::support::client::call;

@@ -18,9 +18,7 @@ use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
-use crate::support::operate::{
-    operate, text, {self},
-};
+use crate::support::operate::{self, operate, text};
 use crate::support::process::connected_ports;
 use crate::support::producer::{
     CODECS, Load, Producer, ProducerOptions, every_partition, odd_records, records,

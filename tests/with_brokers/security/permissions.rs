@@ -9,14 +9,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::configs::quotas::{
-    set_quota, wait_quotas, {self},
-};
+use crate::configs::quotas::{self, set_quota, wait_quotas};
 use crate::configs::topic_configs::{set, wait_has};
 use crate::failback::rescue::{rescue_topics, restored};
-use crate::security::acls::{
-    Rule, {self},
-};
+use crate::security::acls::{self, Rule};
 use crate::security::connections;
 use crate::support::daemon::{Daemon, SHORT_SESSION, config, member};
 use crate::support::groups::{commit, wait_offset};

@@ -8,9 +8,9 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use tokio::time::sleep;
-use truemirror::domain::state::{DesiredState, PartitionState};
-use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue, TopicValue};
-use truemirror::domain::types::TopicId;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue, TopicValue};
+use truemirror_domain::types::TopicId;
 
 use crate::failover::runbook::Runbook;
 use crate::security::acls::{

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tokio::time::Instant;
-use truemirror::domain::route::of_mirror;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::state_log::{MirrorValue, StateKey, StateValue};
+use truemirror_domain::state_topic::route::of_mirror;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{MirrorValue, StateKey, StateValue};
 
 use crate::states::fixtures::{STATE_PARTITIONS, state_record};
 use crate::states::recovery::read_state;

@@ -1,11 +1,11 @@
 //! Lets tests write and query the records of a state topic. Must not start anything.
 
-use truemirror::domain::state_log::{MirrorPartition, StateKey, StateRecord, StateValue};
-use truemirror::domain::types::TopicPartition;
-use truemirror::wire::mirror_rpc::{
+use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateRecord, StateValue};
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::mirror_rpc::{
     ReadMirrorStatesPartition, ReadMirrorStatesRequest, ReadMirrorStatesTopic,
 };
-use truemirror::wire::state_record;
+use truemirror_wire::state_record;
 
 use crate::support::kafka::KafkaCluster;
 use crate::support::producer::TestRecord;

@@ -17,11 +17,11 @@ use kafka_protocol::records::{
 };
 use serde_json::Value;
 use tokio::time::Instant;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue};
-use truemirror::kafka::connect::Address;
-use truemirror::kafka::peer::Peers;
-use truemirror::wire::mirror_rpc::ReadMirrorStatesPartitionResult;
+use truemirror_domain::address::Address;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue};
+use truemirror_kafka::network::peer::Peers;
+use truemirror_wire::mirror_rpc::ReadMirrorStatesPartitionResult;
 
 use crate::states::fixtures::{
     STATE_PARTITIONS, make_state_topic, partition_key, read_request, state_record,

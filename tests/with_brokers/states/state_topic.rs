@@ -2,8 +2,8 @@
 //! or written.
 
 use tokio::time::Instant;
-use truemirror::domain::state::DesiredState;
-use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{StateKey, StateValue, TopicValue};
 
 use crate::states::fixtures::{make_state_topic, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror::domain::route;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue};
-use truemirror::kafka::connect::Address;
-use truemirror::kafka::peer::Peers;
+use truemirror_domain::address::Address;
+use truemirror_domain::state_topic::route;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue};
+use truemirror_kafka::network::peer::Peers;
 
 use crate::states::fixtures::{
     STATE_PARTITIONS, make_state_topic, partition_key, read_request, state_record,

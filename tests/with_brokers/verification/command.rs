@@ -5,10 +5,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::Value;
-use truemirror::domain::types::{TopicId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
-use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
-use truemirror::kafka::tail::tail;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::read_error::ReadError;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
+use truemirror_kafka::records::tail::tail;
 
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
@@ -508,12 +511,14 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     let id = topic_id(&cluster, &topic).await;
     let tp = TopicPartition::new(&topic, 0);
     let options = ReadOptions::new(Lane::Compare, true);
+    let mut log = Log::new(&cluster, &tp, id);
+    log.options.fetch_bytes = options.fetch_bytes.min(1 << 20);
     let tail_of = async |range| {
-        let read = tail(&cluster, &tp, id, range, usize::MAX, options);
+        let read = tail(&log, range, usize::MAX, true);
         read.await.unwrap()
     };
 
-    let enough = tail(&cluster, &tp, id, 0..1_500, 100, options);
+    let enough = tail(&log, 0..1_500, 100, true);
     let enough = enough.await.unwrap();
     assert_eq!(enough.from, 1_400);
     assert_eq!(offsets(&enough.batches), (1_400..1_500).collect::<Vec<_>>());

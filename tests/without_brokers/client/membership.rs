@@ -11,18 +11,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use truemirror::domain::assign::Work;
-use truemirror::domain::types::{BrokerId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side};
-use truemirror::kafka::group::{GroupError, GroupHandle, GroupMember, GroupOptions, Identity};
-use truemirror::wire::api::groups::{
+use truemirror_domain::assign::Work;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions};
+use truemirror_kafka::membership::{GroupError, GroupHandle, GroupMember, GroupOptions, Identity};
+use truemirror_wire::api::groups::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
     LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use truemirror::wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::schema::Request;
+use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
 
 use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::poll_until;

@@ -5,15 +5,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use truemirror::domain::types::{Codec, TopicId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side};
-use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleReader};
-use truemirror::wire::api::fetch::{
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{Codec, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane};
+use truemirror_kafka::records::read_error::ReadError;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_wire::api::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use truemirror::wire::encode::{BatchOptions, encode_batch};
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::records::Record;
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
 
 use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 

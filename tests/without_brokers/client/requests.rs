@@ -14,29 +14,32 @@ use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
-use truemirror::domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
-use truemirror::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use truemirror::kafka::append::{Appended, LogAppender, Standing};
-use truemirror::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Side, Topics};
-use truemirror::kafka::connect::{Address, BoxStream, Connect, ConnectError, TcpConnector};
-use truemirror::kafka::connection::{Connection, ConnectionOptions, LostReason, RequestError};
-use truemirror::kafka::fetch_session::{FetchLimits, Wanted};
-use truemirror::kafka::fetcher::{FetchError, Fetcher};
-use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use truemirror::wire::api::fetch::{
+use truemirror_domain::address::Address;
+use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
+use truemirror_domain::side::Side;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Topics};
+use truemirror_kafka::network::connect::{BoxStream, Connect, TcpConnector};
+use truemirror_kafka::network::connection::{Connection, ConnectionOptions};
+use truemirror_kafka::network::errors::{ConnectError, LostReason, RequestError};
+use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
+use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use truemirror::wire::api::list_offsets::{
+use truemirror_wire::api::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use truemirror::wire::api::produce::{
+use truemirror_wire::api::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use truemirror::wire::api::producers::{
+use truemirror_wire::api::producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::records::Record;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
 
 use crate::support::HANG;
 use crate::support::fake_broker::{

@@ -5,13 +5,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use truemirror::config::{Acks, Config, LogFormat};
-use truemirror::domain::align::OnGap;
-use truemirror::domain::fill::Method;
-use truemirror::domain::read_only::ReadOnlyPolicy;
-use truemirror::domain::recreate::OnDivergence;
-use truemirror::kafka::record_format::{describe, hide_records};
-use truemirror::wire::records::Record;
+use truemirror_config::{Acks, Config, LogFormat};
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::Method;
+use truemirror_domain::records::align::OnGap;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_kafka::record_format::{describe, hide_records};
+use truemirror_wire::records::Record;
 
 const GOOD: &str = r#"
 [destination]
@@ -34,7 +34,7 @@ fn shipped(name: &str) -> (PathBuf, String) {
 }
 
 fn faults(text: &str) -> Vec<String> {
-    let errors = Config::parse("f", text).expect_err("a fault");
+    let errors = Config::parse("f", text, None).expect_err("a fault");
     errors.to_string().lines().map(str::to_owned).collect()
 }
 
@@ -46,7 +46,7 @@ fn with(from: &str, to: &str) -> String {
 
 #[test]
 fn servers_and_lists_are_read_as_kafka_users_type_them() {
-    let parsed = |from: &str, to: &str| Config::parse("f", &with(from, to)).unwrap();
+    let parsed = |from: &str, to: &str| Config::parse("f", &with(from, to), None).unwrap();
     let (servers, topics) = (r#"["d:9092"]"#, r#"include = ["t"]"#);
     for typed in [
         r#""a:1,[::1]:2""#,
@@ -114,7 +114,7 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
 #[test]
 fn the_minimal_file_has_the_defaults() {
     let (path, _) = shipped("truemirror.minimal.toml");
-    let config = Config::load(&path).unwrap();
+    let config = Config::load(&path, None).unwrap();
     assert_eq!(config.destination.connection.client_id, "truemirror");
     assert_eq!(config.destination.connection.socket_buffer_bytes, None);
     assert_eq!(config.http.bind.to_string(), "127.0.0.1:9495");
@@ -163,14 +163,14 @@ fn every_default_in_the_example_is_the_codes() {
     }
     assert_eq!(shown, 52, "the example shows every key that has a default");
     let (minimal, _) = shipped("truemirror.minimal.toml");
-    let defaults = Config::load(&minimal).unwrap();
+    let defaults = Config::load(&minimal, None).unwrap();
     assert_eq!(
-        Config::load(&path).unwrap(),
+        Config::load(&path, None).unwrap(),
         defaults,
         "the example as it is"
     );
     assert_eq!(
-        Config::parse("uncommented", &uncommented).unwrap(),
+        Config::parse("uncommented", &uncommented, None).unwrap(),
         defaults,
         "uncommented"
     );
@@ -181,7 +181,7 @@ fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
     let text = |keys: &str| format!("{GOOD}[mirror.fill]\n{keys}\n");
     let table =
         "[destination.takeover]\ncontrollers = ['c:9093']\nbroker_id = 900\nbind = '10.0.0.5:9095'";
-    let default = Config::parse("f", GOOD).unwrap().mirrors.remove(0);
+    let default = Config::parse("f", GOOD, None).unwrap().mirrors.remove(0);
     assert_eq!(default.fill.prefix_limit, 10_000_000_000);
     for (keys, method, seconds) in [
         ("threshold = '0s'".to_owned(), Method::Append, 0),
@@ -196,7 +196,10 @@ fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
             10,
         ),
     ] {
-        let mirror = Config::parse("f", &text(&keys)).unwrap().mirrors.remove(0);
+        let mirror = Config::parse("f", &text(&keys), None)
+            .unwrap()
+            .mirrors
+            .remove(0);
         assert_eq!(mirror.fill.method, method, "{keys}");
         assert_eq!(mirror.fill.threshold.as_secs(), seconds, "{keys}");
         assert_ne!(mirror.fingerprint(), default.fingerprint(), "{keys}");
@@ -231,7 +234,7 @@ fn hidden_records_are_lengths() {
         headers: Vec::new(),
     };
     assert!(describe(&record).contains("alice"));
-    hide_records(Config::parse("f", &text).unwrap().log.hide_records);
+    hide_records(Config::parse("f", &text, None).unwrap().log.hide_records);
     assert_eq!(
         describe(&record),
         "key hidden (5 bytes), value hidden (6 bytes), timestamp 5, 0 headers"
@@ -665,7 +668,7 @@ fn a_second_mirror_of_the_same_name_is_refused() {
         faults(&text),
         ["f:12:8: mirror.name: \"m\" is the name of an earlier mirror, allowed: a unique name"]
     );
-    assert!(Config::parse("f", &text.replacen("\"m\"", "\"n\"", 1)).is_ok());
+    assert!(Config::parse("f", &text.replacen("\"m\"", "\"n\"", 1), None).is_ok());
 }
 
 #[test]
@@ -689,7 +692,7 @@ fn addresses_and_levels_that_are_fine() {
         ("[mirror.source]", "append.acks = \"all\"\n[mirror.source]"),
     ] {
         let text = with(from, to);
-        if let Err(errors) = Config::parse("f", &text) {
+        if let Err(errors) = Config::parse("f", &text, None) {
             panic!("{text}\n{errors}");
         }
     }
@@ -891,7 +894,7 @@ fn security_keys_must_belong_together() {
     }
     let secured = "[listener]\nbind = \"0.0.0.0:1\"\n[listener.tls]\ncert_file = \"c\"\nkey_file = \"k\"\nclient_ca_file = \"a\"\n\
                    [http]\nbind = \"0.0.0.0:2\"\ntoken_file = \"t\"\n[http.tls]\ncert_file = \"c\"\nkey_file = \"k\"";
-    let config = Config::parse("f", &port(secured)).unwrap();
+    let config = Config::parse("f", &port(secured), None).unwrap();
     assert!(!config.listener.insecure && config.http.tls.is_some());
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value;
-use truemirror::wire::api::api_versions::ApiVersionsRequest;
+use truemirror_wire::api::api_versions::ApiVersionsRequest;
 
 use crate::support::fake_broker::{FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::process::free_port;

@@ -13,13 +13,12 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use truemirror::config::Limits;
-use truemirror::domain::types::BrokerId;
-use truemirror::metrics::Metrics;
-use truemirror::server::{ListenerOptions, ListenerSecurity, Service, serve};
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::mirror_rpc::*;
-use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, DescribeReadinessResponse};
+use truemirror_config::Limits;
+use truemirror_domain::types::BrokerId;
+use truemirror_metrics::Metrics;
+use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, DescribeReadinessResponse, *};
 use truemirror_wire::switch_record::SwitchResult;
 
 /// This limit only ends a hang.

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-use truemirror::config::{Sasl, Security};
-use truemirror::security::read_secret;
+use truemirror_config::{Sasl, Security};
+use truemirror_security::read_secret;
 
 const CLIENT: &str = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
                       sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \\\n  \
@@ -41,7 +41,7 @@ fn a_file_is_the_same_in_a_table_and_as_command_config_however_it_was_saved() {
         utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
     ] {
         std::fs::write(&file, &bytes).unwrap();
-        let security = Security::load(&file).unwrap();
+        let security = Security::load(&file, None).unwrap();
         assert_eq!(security.protocol(), "SASL_SSL");
         assert_eq!(login(&security), "mirror grün", "{bytes:?}");
         assert_eq!(table(&file, ""), Ok(security));
@@ -53,7 +53,7 @@ fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let load = |text: &str| {
         std::fs::write(file.path(), format!("protocol = 'SSL'\n{text}")).unwrap();
-        Security::load(file.path()).map(|security| security.protocol())
+        Security::load(file.path(), None).map(|security| security.protocol())
     };
     assert_eq!(load("ca_file = '''\nca.pem\n'''"), Ok("SSL"));
     let said = load("ssl.ca.location = 'ca.pem'").unwrap_err().to_string();
@@ -68,7 +68,7 @@ fn a_pipe_is_refused_because_the_password_is_read_again() {
     let pipe = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
     for said in [
         table(&pipe, "").unwrap_err(),
-        Security::load(&pipe).unwrap_err().to_string(),
+        Security::load(&pipe, None).unwrap_err().to_string(),
     ] {
         assert!(said.contains("it is a pipe"), "{said}");
     }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use truemirror::security::{User, Users};
+use truemirror_security::{User, Users};
 
 const PASSWORD: &str = "correct horse, \"battery\"";
 

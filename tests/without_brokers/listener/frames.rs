@@ -7,16 +7,16 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use truemirror::domain::types::{BrokerId, ProducerId, TopicId};
-use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use truemirror::wire::bounded::Reader;
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::frame::{
+use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{
     RequestFrame, RequestHeader, SegmentedFrame, decode_response, encode_response,
     response_correlation_id,
 };
-use truemirror::wire::mirror_rpc::*;
-use truemirror::wire::schema::Request;
+use truemirror_wire::mirror_rpc::*;
+use truemirror_wire::schema::Request;
 
 /// The bytes that the text means.
 fn bytes(text: &str) -> Vec<u8> {

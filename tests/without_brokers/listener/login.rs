@@ -16,28 +16,29 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use truemirror::config::{
-    ClientTls, Identity as Ours, Limits, Login, Oauth, OauthClient, Sasl, SecretSource, Security,
-    ServerTls, TokenOrigin,
+use truemirror_config::{
+    ClientTls, Identity as Ours, Limits, Location, Login, Oauth, OauthClient, Sasl, SecretSource,
+    Security, ServerTls, TokenOrigin,
 };
-use truemirror::kafka::connect::{Address, ConnectError};
-use truemirror::kafka::connection::Connection;
-use truemirror::kafka::dial::Secured;
-use truemirror::kafka::peer::connect;
-use truemirror::metrics::Metrics;
-use truemirror::security::{TlsServer, Users};
-use truemirror::server::{ListenerOptions, ListenerSecurity, Service, serve};
-use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use truemirror::wire::api::sasl::{
+use truemirror_domain::address::Address;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::errors::ConnectError;
+use truemirror_kafka::network::peer::connect;
+use truemirror_metrics::Metrics;
+use truemirror_security::{TlsServer, Users};
+use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
-use truemirror::wire::bounded::Reader;
-use truemirror::wire::error_code::ErrorCode;
-use truemirror::wire::frame::{RequestFrame, RequestHeader, encode_response};
-use truemirror::wire::mirror_rpc::*;
-use truemirror::wire::sasl::{Iterations, SALT_BYTES, ScramCredential, ScramHash};
-use truemirror::wire::schema::Request;
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestFrame, RequestHeader, encode_response};
+use truemirror_wire::mirror_rpc::*;
+use truemirror_wire::sasl::scram::{Iterations, SALT_BYTES, ScramCredential, ScramHash};
+use truemirror_wire::schema::Request;
 
 use crate::support::HANG;
 use crate::support::process::{in_own_process, resident_bytes};
@@ -135,11 +136,11 @@ impl Listening {
         let tls = (tls != Tls::No).then(|| {
             let config = ServerTls {
                 identity: Ours {
-                    cert_file: server.cert_file.clone(),
-                    key_file: server.key_file.clone(),
+                    cert_file: server.cert_file.clone().into(),
+                    key_file: server.key_file.clone().into(),
                     key_password: None,
                 },
-                client_ca_file: (tls == Tls::Both).then(|| authority.ca_file()),
+                client_ca_file: (tls == Tls::Both).then(|| authority.ca_file().into()),
             };
             TlsServer::new("listener", &config, Arc::new(|_| {})).unwrap()
         });
@@ -174,7 +175,7 @@ impl Listening {
     async fn logged_in(&self, user: &str, password: &str, tls: bool) -> Result<Connection, String> {
         let security = Security {
             tls: tls.then(|| ClientTls {
-                ca_file: Some(self.authority.ca_file()),
+                ca_file: Some(self.authority.ca_file().into()),
                 identity: None,
                 verify_hostname: true,
             }),
@@ -197,7 +198,7 @@ impl Listening {
         timeout(HANG, connected)
             .await
             .unwrap()
-            .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
+            .map_err(|error| truemirror_domain::error_chain::chain(&error).to_string())
     }
 
     /// Runs an independent Python client and returns its exit code and the response.
@@ -343,10 +344,10 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
     let listening = Listening::start(Tls::Both, options()).await;
     let security = |identity: Option<&crate::support::security::Identity>| Security {
         tls: Some(ClientTls {
-            ca_file: Some(listening.authority.ca_file()),
+            ca_file: Some(listening.authority.ca_file().into()),
             identity: identity.map(|identity| Ours {
-                cert_file: identity.cert_file.clone(),
-                key_file: identity.key_file.clone(),
+                cert_file: identity.cert_file.clone().into(),
+                key_file: identity.key_file.clone().into(),
                 key_password: None,
             }),
             verify_hostname: true,
@@ -486,7 +487,7 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
     let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
     let any_host = |ca_file| Security {
         tls: Some(ClientTls {
-            ca_file: Some(ca_file),
+            ca_file: Some(Location::File(ca_file)),
             identity: None,
             verify_hostname: false,
         }),
@@ -722,6 +723,7 @@ fn oauth(endpoint: &TokenEndpoint, secret: PathBuf) -> Security {
         client_id: "mirror".to_owned(),
         client_secret: SecretSource::File(secret),
         scope: None,
+        audience: None,
         ca_file: None,
     };
     with_token(TokenOrigin::Endpoint(client), &[])
@@ -745,7 +747,7 @@ async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_kn
         let connected = connect_to(address, &secured).await;
         connected
             .map(drop)
-            .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
+            .map_err(|error| truemirror_domain::error_chain::chain(&error).to_string())
     };
     let (good, _good) = fake_broker(Vec::new(), Duration::ZERO).await;
     for token in origins() {
@@ -837,7 +839,7 @@ async fn a_server_that_is_not_trusted_yet_can_ask_for_little() {
             };
             let secured = Secured::for_command(&security, "broker", NEVER);
             let error = connect_to(address, &secured).await.unwrap_err();
-            let words = truemirror::domain::error_chain::chain(&error).to_string();
+            let words = truemirror_domain::error_chain::chain(&error).to_string();
             assert!(words.contains(said), "{said}: {words}");
             assert!(!words.contains(PASSWORD));
         }

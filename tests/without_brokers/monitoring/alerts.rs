@@ -9,9 +9,9 @@ use std::process::Command;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::types::TopicPartition;
-use truemirror::metrics::Metrics;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::TopicPartition;
+use truemirror_metrics::Metrics;
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::{poll_until, process};

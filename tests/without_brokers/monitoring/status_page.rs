@@ -10,15 +10,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use truemirror::config::SecretSource;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::status::{
+use truemirror_config::SecretSource;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
     PartitionStatus, RecordedMirror, RecordedPartition, Status,
 };
-use truemirror::http::{Access, BearerToken, PeerResponse, Readiness, Sources, serve};
-use truemirror::metrics::Metrics;
-use truemirror::wire::mirror_rpc::{
+use truemirror_http::{Access, BearerToken, PeerResponse, Readiness, Sources, serve};
+use truemirror_metrics::Metrics;
+use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 
@@ -38,6 +38,8 @@ async fn served(
         readiness: Arc::new(Readiness::default),
         status: Arc::new(move || status.clone()),
         peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
+        state_error: None,
+        verdicts: None,
     };
     let mut server = JoinSet::new();
     server.spawn(serve(listener, sources, access, CancellationToken::new()));

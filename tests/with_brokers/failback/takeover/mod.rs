@@ -7,10 +7,11 @@ mod long;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror::config;
-use truemirror::domain::types::TopicPartition;
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
-use truemirror::takeover::{Cut, Takeover};
+use truemirror_config::Config;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Topics};
+use truemirror_takeover::{Cut, Takeover};
 
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::failback::round_trips::failed_over;
@@ -52,7 +53,7 @@ fn takeover(cluster: &KafkaCluster) -> (Cluster, Takeover) {
         servers.split(',').next().unwrap(),
         table(cluster),
     );
-    let config = config::Config::parse("test.toml", &text).unwrap();
+    let config = Config::parse("test.toml", &text, None).unwrap();
     let servers = servers.split(',').map(str::to_owned).collect();
     let options = ClusterOptions::new(Side::Destination, servers);
     let found = Cluster::new(options).unwrap();

@@ -7,9 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Site;
 use super::pair::{Pair, Switch};
-use crate::security::acls::{
-    DENY, {self},
-};
+use crate::security::acls::{self, DENY};
 use crate::support::daemon::{SHORT_SESSION, member};
 use crate::support::groups::{commit, offset};
 use crate::support::kafka::ClusterOptions;

@@ -10,17 +10,13 @@ use rdkafka::ClientConfig;
 use tempfile::NamedTempFile;
 
 use super::Site;
-use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, GROUP, LITERAL, TOPIC, TRANSACTIONAL_ID, {self},
-};
+use crate::security::acls::{self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, TOPIC, TRANSACTIONAL_ID};
 use crate::security::connections::secured;
 use crate::support::daemon::{Daemon, program};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::operate::{operate, text};
 use crate::support::poll_until;
-use crate::support::process::{
-    free_port, {self},
-};
+use crate::support::process::{self, free_port};
 use crate::support::producer::{Producer, ProducerOptions};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
 use crate::support::status::count;

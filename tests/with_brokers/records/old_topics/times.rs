@@ -5,9 +5,7 @@ use std::ops::Range;
 
 use super::*;
 use crate::support::kafka::{ConfigOf, shared_pair};
-use crate::support::steps::{
-    trim, {self},
-};
+use crate::support::steps::{self, trim};
 
 const SMALL_SEGMENTS: &[(&str, &str)] = &[("segment.bytes", "1048576")];
 
@@ -47,11 +45,11 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
     let events = unique("timed-prefix");
     let store = unique("timed-store");
     let versions = ["1", "2", "3"].map(|value| TestRecord {
-        timestamp: Some(truemirror::app::wall_clock_ms() - 1_000),
+        timestamp: Some(truemirror_host::wall_clock_ms() - 1_000),
         ..TestRecord::new("key", value)
     });
     let last = [TestRecord {
-        timestamp: Some(truemirror::app::wall_clock_ms()),
+        timestamp: Some(truemirror_host::wall_clock_ms()),
         ..TestRecord::new("last", "")
     }];
     for (cluster, prefix_time, lag) in [

@@ -1,7 +1,7 @@
 //! One topic, its mirror, and the steps of an operator who follows docs/reference/reasons.md. Must
 //! not cause a failure.
 
-use truemirror::domain::state::PartitionState;
+use truemirror_domain::state_topic::state::PartitionState;
 
 use crate::states::recovery::read_state;
 use crate::support::daemon::{Daemon, config};

@@ -6,7 +6,7 @@ use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::case::{Case, filled};
 use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule, {self},
+    self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule,
 };
 use crate::support::daemon::{another_mirror, config};
 use crate::support::ends::ends;

@@ -1,7 +1,7 @@
 //! The active one of three controllers dies or freezes in the middle of a takeover.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
-use truemirror::takeover::TakeoverError;
+use truemirror_takeover::TakeoverError;
 
 use super::*;
 use crate::support::client;

@@ -1,9 +1,7 @@
 //! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
 
 use super::*;
-use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, LITERAL, PREFIXED, TOPIC, rule, {self},
-};
+use crate::security::acls::{self, ALL, ALLOW, CLUSTER, LITERAL, PREFIXED, TOPIC, rule};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
 use crate::support::status::wait_failed;
 use crate::support::steps::end_of;
