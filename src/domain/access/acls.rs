@@ -186,6 +186,7 @@ impl AclChanges {
         let create: BTreeSet<AclRule> = missing.map(|rule| (*rule).clone()).collect();
         let own = create.difference(owned).cloned().collect();
 
+        // Only an ACL that the mirror has recorded as its own can be removed.
         let obsolete = owned.iter().filter(|rule| !selected.contains(*rule));
         let (remove, forget) = obsolete
             .cloned()

@@ -172,6 +172,8 @@ impl AppendMachine {
     }
 
     /// Sends one filler with the next producer epoch. The broker then refuses all earlier requests.
+    /// None of them is needed: the log was just seen to end at the cursor, and the records behind
+    /// it are sent under the new epoch.
     fn send_fence(&mut self, hole_end: i64, ends_early: bool) -> Effect {
         if self.epoch.0 >= LAST_PRODUCER_EPOCH {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));

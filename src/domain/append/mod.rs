@@ -354,9 +354,14 @@ impl AppendMachine {
     /// front of them.
     #[doc(hidden)]
     pub fn raise_start(&mut self, new_start: i64, high_watermark: i64) -> i64 {
+        // The replicated batch below the high watermark stays, so that the broker still knows our
+        // producer after a truncation.
         if new_start < self.cursor {
             return new_start.min(high_watermark.saturating_sub(1));
         }
+
+        // The whole log goes, and our batches with it. The next batch then goes alone with
+        // acks=all.
         self.own_from = self.own_from.max(new_start);
         new_start
     }
@@ -661,6 +666,7 @@ impl AppendMachine {
 
     /// The batch at this index of `in_flight` had an unexpected outcome.
     fn handle_unexpected(&mut self, index: usize, cause: ResumeCause) -> Effect {
+        // The batch may or may not be in the log. The resume that follows finds out which.
         let _ = self.in_flight.remove(index);
         self.begin_draining(cause);
         self.finish_draining()
@@ -679,6 +685,7 @@ impl AppendMachine {
             return Effect::None;
         }
 
+        // Only acknowledged batches are left. A resume reads the log end again, so it finds them.
         self.in_flight.clear();
         match self.refused.take() {
             // The refused batch may have followed a lost one. Then the log is read first; if the

@@ -39,6 +39,8 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
+    /// Stops the machine. The batches in flight can be forgotten, because the next start waits
+    /// until the log end stands still, and goes on from there.
     pub(super) fn fail(&mut self, failure: AppendFailure) -> Effect {
         self.phase = Phase::Idle;
         self.in_flight.clear();

@@ -62,13 +62,14 @@ pub struct Assignment {
     pub now: Shares,
 }
 
+/// Each kind is balanced by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum PartitionKind {
     Mirror,
     State,
 }
 
-/// The claim on a partition.
+/// Who says that it owns a partition, by [`Member::owned`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
     Nobody,
@@ -82,8 +83,8 @@ enum Claim {
 }
 
 impl Claim {
-    /// This claim, after a further `member` has claimed the partition in `generation`.
-    fn and(self, member: usize, generation: i32) -> Self {
+    /// The claim after one more `member` has claimed the partition in `generation`.
+    fn with_claimant(self, member: usize, generation: i32) -> Self {
         let newest = match self {
             Self::Nobody => return Self::Owner { member, generation },
             Self::Owner {
@@ -100,7 +101,8 @@ impl Claim {
     }
 }
 
-/// A partition on its way to a member.
+/// A partition with its present owner and, once it is placed, its next owner. Members are indexes
+/// into the result of [`sorted_members`].
 struct Slot<'a> {
     work: &'a Work,
     claim: Claim,
@@ -139,17 +141,20 @@ fn assign_within(
     work: &[Work],
     allowed: &BTreeMap<TopicPartition, BTreeSet<Arc<str>>>,
 ) -> Assignment {
-    let members = in_order(members);
+    let members = sorted_members(members);
     let mut work: Vec<&Work> = work.iter().collect();
     work.sort_unstable();
+    // Of two entries for a partition, the sort decides which one stays, so all members keep the
+    // same.
     work.dedup_by(|a, b| a.partition == b.partition);
-    let mut slots = with_claims(&members, work);
+    let mut slots = slots_with_claims(&members, work);
 
     let mut pools: BTreeMap<_, Vec<&mut Slot<'_>>> = BTreeMap::new();
     for slot in &mut slots {
         let allowed_ids = allowed.get(&slot.work.partition);
         pools.entry(allowed_ids).or_default().push(slot);
     }
+
     for (allowed_ids, slots) in pools {
         let candidates: Vec<_> = members
             .iter()
@@ -191,9 +196,10 @@ fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
     }
 }
 
-/// Keeps the current owners, while the work is unknown.
+/// The assignment that leaves each partition with its owner. It is for the time in which the work
+/// is not known.
 pub fn keep(members: &[Member]) -> Assignment {
-    let members = in_order(members);
+    let members = sorted_members(members);
     let claimed: BTreeSet<&TopicPartition> =
         members.iter().flat_map(|member| &member.owned).collect();
     let work: Vec<Work> = claimed
@@ -208,7 +214,7 @@ pub fn keep(members: &[Member]) -> Assignment {
         .iter()
         .map(|member| (Arc::clone(&member.id), Vec::new()))
         .collect();
-    for slot in with_claims(&members, work.iter().collect()) {
+    for slot in slots_with_claims(&members, work.iter().collect()) {
         let owner = slot.owner().and_then(|member| members.get(member));
         if let Some(share) = owner.and_then(|member| now.get_mut(&member.id)) {
             share.push(slot.work.partition.clone());
@@ -254,7 +260,8 @@ impl Fnv {
     }
 }
 
-fn in_order(members: &[Member]) -> Vec<&Member> {
+/// The members by id. Of two entries with one id, the entry of the newer generation stays.
+fn sorted_members(members: &[Member]) -> Vec<&Member> {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by(|a, b| {
         let key = |member: &Member| (member.generation, member.broker_id, member.owned.len());
@@ -264,16 +271,16 @@ fn in_order(members: &[Member]) -> Vec<&Member> {
     members
 }
 
-/// `work` in its order, each with its valid claim. Ignores claims on partitions that are not in
-/// `work`.
-fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
+/// A slot for each entry of `work`, in the same order. A claim on a partition that is not in `work`
+/// is ignored, because there is nothing to assign.
+fn slots_with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
     let mut claims: HashMap<&TopicPartition, Claim> = HashMap::with_capacity(work.len());
     for (index, member) in members.iter().enumerate() {
         // A member can name a partition twice. This is not a conflict.
         let owned: BTreeSet<&TopicPartition> = member.owned.iter().collect();
         for partition in owned {
             let claim = claims.entry(partition).or_insert(Claim::Nobody);
-            *claim = claim.and(index, member.generation);
+            *claim = claim.with_claimant(index, member.generation);
         }
     }
 
@@ -298,12 +305,13 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
         }
     }
 
-    let mut groups: BTreeMap<(Kind, Option<BrokerId>), Vec<&mut Slot<'_>>> = BTreeMap::new();
+    let mut groups: BTreeMap<(PartitionKind, Option<BrokerId>), Vec<&mut Slot<'_>>> =
+        BTreeMap::new();
     for slot in slots {
         let kind = if &*slot.work.partition.topic == STATE_TOPIC {
-            Kind::State
+            PartitionKind::State
         } else {
-            Kind::Mirror
+            PartitionKind::Mirror
         };
         let leader = slot.work.leader;
         let leader_with_members = leader.filter(|leader| members_by_broker.contains_key(leader));
@@ -313,10 +321,12 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
             .push(slot);
     }
 
-    for kind in [Kind::Mirror, Kind::State] {
+    for kind in [PartitionKind::Mirror, PartitionKind::State] {
         // The number of partitions of this kind that each member has because of their leader.
         let mut counts: BTreeMap<usize, usize> =
             members.iter().map(|(member, _)| (*member, 0)).collect();
+
+        // A partition goes to the members on the host of its leader.
         for (broker, neighbours) in &members_by_broker {
             let Some(group) = groups.remove(&(kind, Some(*broker))) else {
                 continue;
@@ -327,17 +337,19 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
             }
         }
 
+        // The partitions without such a member even out the totals.
         if let Some(group) = groups.remove(&(kind, None)) {
             distribute(kind, &counts, group);
         }
     }
 }
 
-/// Distributes slots among members that already have other partitions: members with the fewest
-/// partitions get slots first. Members keep their own partitions up to their share. The rest is
-/// dealt in turn, which spreads each topic. Returns the number of slots of each member.
+/// Distributes slots among members that already have `counts_before` other partitions: members with
+/// the fewest partitions get slots first. Members keep their own partitions up to their quota. The
+/// other slots go round robin, which spreads each topic. Returns the number of slots of each
+/// member.
 fn distribute(
-    kind: Kind,
+    kind: PartitionKind,
     counts_before: &BTreeMap<usize, usize>,
     mut group: Vec<&mut Slot<'_>>,
 ) -> BTreeMap<usize, usize> {
@@ -383,14 +395,14 @@ fn distribute(
     quotas
 }
 
-/// The number of slots of each member. All members reach the same total, as far as `count` allows.
-/// Remaining slots go first to members that own more than their share, because each of these slots
-/// saves a move. The choice stays the same after they release the rest.
+/// The number of slots of each member. All members reach the same total, as far as `slot_count`
+/// allows. Remaining slots go first to members that own more than their share, because each of
+/// these slots saves a move. The choice stays the same after they release the rest.
 fn quotas(
-    kind: Kind,
+    kind: PartitionKind,
     counts_before: &BTreeMap<usize, usize>,
     owned: &BTreeMap<usize, usize>,
-    count: usize,
+    slot_count: usize,
 ) -> BTreeMap<usize, usize> {
     let mut by_load: Vec<(usize, usize)> = counts_before
         .iter()
@@ -398,29 +410,29 @@ fn quotas(
         .collect();
     by_load.sort_unstable();
 
-    // The members with the lowest load get slots, as long as `count` suffices to raise all of them
-    // to the load of the next member.
-    let mut receivers = 0;
-    let mut total = count;
+    // The members with the lowest load get slots, as long as `slot_count` suffices to raise all of
+    // them to the load of the next member.
+    let mut receiver_count = 0;
+    let mut total = slot_count;
     for (load, _) in &by_load {
-        if load * receivers > total {
+        if load * receiver_count > total {
             break;
         }
-        receivers += 1;
+        receiver_count += 1;
         total += load;
     }
 
     let mut quotas: BTreeMap<usize, usize> =
         counts_before.keys().map(|member| (*member, 0)).collect();
-    if receivers == 0 {
+    if receiver_count == 0 {
         return quotas;
     }
 
-    let level = total / receivers;
-    let remainder = total % receivers;
+    let level = total / receiver_count;
+    let remainder = total % receiver_count;
     let mut even_quotas: Vec<(usize, usize)> = by_load
         .into_iter()
-        .take(receivers)
+        .take(receiver_count)
         .map(|(load, member)| (member, level.saturating_sub(load)))
         .collect();
     even_quotas.sort_unstable_by_key(|(member, quota)| {
@@ -428,8 +440,8 @@ fn quotas(
         // The two kinds start at opposite ends, so that the remaining slots of both do not go to
         // the same members.
         let position = match kind {
-            Kind::Mirror => *member,
-            Kind::State => usize::MAX - member,
+            PartitionKind::Mirror => *member,
+            PartitionKind::State => usize::MAX - member,
         };
         (!saves_a_move, position)
     });

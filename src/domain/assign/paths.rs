@@ -208,6 +208,7 @@ impl PathWatch {
     pub fn probed(&mut self, failed: BTreeMap<Target, bool>) {
         let broken = &mut self.paths.broken;
         let earlier_streaks = std::mem::take(&mut self.streaks);
+        // A target without a probe does not exist any more, so its path hinders nobody.
         broken.retain(|target| failed.contains_key(target));
 
         for (target, has_failed) in failed {

@@ -180,6 +180,8 @@ impl Position {
         }
     }
 
+    /// Drops this site's command for a topic that no mirror has had, if the other site has accepted
+    /// it and has given a command for all topics. That command is the later one, so it decides.
     /// `other` is the position of the other site about all topics.
     fn drop_command_if_overridden(&mut self, other: &Self) {
         if self.phase.has_turn() || other.own().is_none() {
@@ -282,6 +284,8 @@ impl Positions {
 
     fn new(link: Link, ours: Position, theirs: Position) -> Self {
         let theirs = match link {
+            // Nothing is known about the other site. The planner begins no turn then, and gives no
+            // `Standby`.
             Link::Unreadable => Position::default(),
             // Its turns are with another cluster, such as this one before it was built anew. Its
             // command still says where clients are.

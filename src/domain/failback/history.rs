@@ -150,7 +150,7 @@ pub fn behind_stop(offset: i64) -> String {
 pub struct OwnTurn {
     /// The turn as it stands. `None` until this owner has compared both logs.
     turn: Option<History>,
-    /// Later offsets are no copies, or not all of them.
+    /// `copied_end` does not advance any more, because later offsets need not be copies.
     is_final: bool,
     /// The end of the destination's log before the control record of a stop.
     end_before_stop: Option<i64>,

@@ -73,11 +73,13 @@ impl PairedAcls {
                 changes.forget.insert(rule.clone());
                 continue;
             }
+            // The source is the standby for this ACL, so its ACLs are copies and say nothing.
             if !decides.source {
                 continue;
             }
 
             match (is_at_source, is_at_destination) {
+                // Both clusters had the ACL, and the active source has revoked it.
                 (false, true) if is_recorded => {
                     changes.remove.insert(rule.clone());
                 }

@@ -189,18 +189,21 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
         }
         (None, _) => Next::Nothing,
         (Some(_), None) => Next::Create,
+        // The marked topic is gone. The topic with the name now is never deleted under the old
+        // mark.
         (Some(marked), Some(existing)) if marked != existing => Next::Take { topic_id: existing },
         (Some(topic_id), Some(_)) if !may_repair => Next::Withdraw { topic_id },
         (Some(topic_id), Some(_)) => {
-            // No owner appends any more once each has recorded FAILED for the marked topic.
-            let stands_aside = |value: &PartitionValue| {
+            // A deletion or a cut is safe only when no owner appends. That holds once each owner
+            // has recorded FAILED for the marked topic.
+            let has_failed_for_mark = |value: &PartitionValue| {
                 divergence(value)
                     .is_some_and(|divergence| divergence.destination_topic_id == topic_id)
             };
             let have_all_stopped = inputs
                 .partitions
                 .iter()
-                .all(|(_, value)| stands_aside(value));
+                .all(|(_, value)| has_failed_for_mark(value));
             match inputs.policy {
                 _ if !have_all_stopped => Next::Nothing,
                 OnDivergence::Truncate => Next::Truncate { topic_id },

@@ -31,12 +31,17 @@ pub enum Restraint {
 }
 
 impl Difference {
+    /// Why these records must stay; `None` if these facts do not speak against a repair.
     pub fn restraint(self) -> Option<Restraint> {
+        // The source began as an incomplete copy of this topic, so a repair would remove the only
+        // instance of the records that it never got.
         let is_first_comparison = self.adopted_below.or(self.repaired_end).is_none();
         if self.never_copied > 0 && is_first_comparison {
             return Some(Restraint::Original(self.never_copied));
         }
 
+        // The last repair has removed the stale records. A client's record behind it shows that
+        // clients still use this topic.
         let is_behind_repair = self.repaired_end.is_some_and(|end| self.offset >= end);
         (self.is_of_client && is_behind_repair).then_some(Restraint::WrittenAgain)
     }

@@ -145,7 +145,7 @@ pub fn to_record(
     };
     let mut epochs: Vec<_> = seen.enumerate().map(seen_or_recorded).collect();
 
-    // A topic that has had no election needs no write.
+    // A missing entry reads as epoch 0, so a topic that has had no election needs no write.
     while epochs.last() == Some(&LeaderEpoch(0)) {
         epochs.pop();
     }

@@ -184,11 +184,12 @@ pub struct Tail {
     last_stable_offset: i64,
     records: i64,
     waiting_since_ms: Option<i64>,
-    undecided: BTreeMap<ProducerId, Undecided>,
+    undecided: BTreeMap<ProducerId, PendingTransaction>,
 }
 
+/// A transaction whose end marker has not come yet.
 #[derive(Debug)]
-struct Undecided {
+struct PendingTransaction {
     records: i64,
     start_offset: i64,
     first_timestamp_ms: i64,
@@ -225,7 +226,7 @@ impl Tail {
         let transaction = self
             .undecided
             .entry(batch.producer_id)
-            .or_insert(Undecided {
+            .or_insert(PendingTransaction {
                 records: 0,
                 start_offset: offset,
                 first_timestamp_ms: timestamp_ms,

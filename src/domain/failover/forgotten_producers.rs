@@ -43,6 +43,7 @@ pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> S
 /// or a new topic came after the stop.
 pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     let is_first = watch.partitions.is_empty();
+    // The counted records went with the earlier topic of this name.
     if compare_topic_ids(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
         watch.partitions.clear();
     }

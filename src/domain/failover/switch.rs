@@ -30,7 +30,7 @@ const SETTLE: Duration = Duration::from_millis(250);
 /// never does.
 const RECORDING_TIME: Duration = Duration::from_secs(5);
 
-/// The ends of one partition. All are exclusive.
+/// The ends of one partition at both clusters, as a switch compares them. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
     /// The last stable offset of the source.
@@ -43,6 +43,7 @@ pub struct Ends {
     pub recorded: Option<i64>,
 }
 
+/// The ends of all partitions of a switch.
 pub type Logs = BTreeMap<TopicPartition, Ends>;
 
 /// The result of a task.
@@ -74,9 +75,13 @@ pub enum Task {
     Read,
     /// Read them after a pause.
     ReadLater,
+    /// Check that truemirror has the rights for the switch.
     CheckRights,
+    /// Deny writes at the source.
     Fence,
+    /// Copy the last commits of the groups.
     CopyCommits,
+    /// Stop the topics: the copy has every record.
     Stop,
     GiveUp(String),
 }
@@ -192,6 +197,8 @@ impl Progress {
             Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
                 self.check(asked_at, &logs, now)
             }
+            // The fence comes only after the check, so that producers are not refused for a switch
+            // that cannot end. A switch that gives up lifts the fence again.
             Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             Event::Allowed => {

@@ -80,7 +80,7 @@ pub fn offset_verdict(
 }
 
 /// The changes of a group's configs at the destination. Of the keys that the source does not have,
-/// only `copied` keys are removed.
+/// only `copied` keys are removed: truemirror has set them, so a config of an operator stays.
 pub fn config_changes(
     source: &Values,
     destination: &Values,

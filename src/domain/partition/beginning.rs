@@ -88,6 +88,8 @@ impl<T: TimePoint> State<T> {
         let replicated = logs.destination_high_watermark?;
 
         let new_start = match self {
+            // The source's log begins at the end of the prefix, so the source has none of the
+            // offsets that go.
             Self::Aligning {
                 prefix: Some(prefix),
                 ..
@@ -96,12 +98,12 @@ impl<T: TimePoint> State<T> {
                 _ if replicated.saturating_sub(start) >= TRIM_EVERY => replicated,
                 _ => return None,
             },
-            // Never above the high watermark: offsets that are not copied yet would count as
-            // removed.
+            // The source has removed the records below its start, so the copy follows. Never above
+            // the high watermark: offsets that are not copied yet would count as removed.
             Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
-            // Consumers should not see the fillers of a prefix.
+            // The log has nothing but the fillers of a prefix, which consumers should not see.
             Self::Stopping {
                 only_prefix: true, ..
             } => replicated,

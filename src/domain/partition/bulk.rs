@@ -150,7 +150,7 @@ pub enum BulkTask {
 
 /// The offsets of a fill.
 #[derive(Clone, Copy, Debug)]
-struct Goal<T> {
+struct FillGoal<T> {
     first_offset: i64,
     /// The source's last stable offset at the first response.
     end_offset: i64,
@@ -174,19 +174,19 @@ pub struct Bulk<T> {
     /// Why control records fill the holes.
     obstacle: Option<String>,
     /// Most partitions have none.
-    run: Option<Box<Run<T>>>,
+    run: Option<Box<StageProgress<T>>>,
 }
 
 /// What a partition knows about the current stage of its fill.
 #[derive(Debug)]
-struct Run<T> {
+struct StageProgress<T> {
     work: Work,
     stage: FillStage,
     gate: Gate,
     /// The partition goes on to MIRRORING without a further fill.
     is_declined: bool,
     refusals: u32,
-    goal: Option<Goal<T>>,
+    goal: Option<FillGoal<T>>,
     copied: i64,
     request: Request<T>,
     /// Why the last request failed.
@@ -219,7 +219,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Forgets the fill. The obstacle stays, because it explains the control records.
+    /// Forgets the fill. The next start finds it again by the recorded stage. The obstacle stays,
+    /// because it explains the control records.
     pub fn end(&mut self) {
         self.is_wanted = false;
         self.run = None;
@@ -281,7 +282,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
 
         self.is_wanted |= has_fillers;
-        let run = self.run.get_or_insert_with(|| Box::new(Run::new(inputs)));
+        let run = self
+            .run
+            .get_or_insert_with(|| Box::new(StageProgress::new(inputs)));
         run.follow(inputs);
         run.gate = Gate::Shut;
 
@@ -401,11 +404,11 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 });
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
-            (_, Some(Goal { horizon: None, .. }), Work::Copies) => {
+            (_, Some(FillGoal { horizon: None, .. }), Work::Copies) => {
                 "checks how the destination can fill the holes"
             }
             (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
-                let Goal {
+                let FillGoal {
                     first_offset,
                     end_offset,
                     since,
@@ -431,7 +434,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 }
 
-impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
+impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
     fn new(inputs: &BulkInputs<'_, T>) -> Self {
         Self {
             work: inputs.work,
@@ -532,12 +535,12 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
     }
 
     /// The goal, once the source has responded.
-    fn goal(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> Option<Goal<T>> {
+    fn goal(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> Option<FillGoal<T>> {
         if self.goal.is_none()
             && let Some(end_offset) = inputs.source_end
             && (inputs.has_entries || end_offset <= copied)
         {
-            self.goal = Some(Goal {
+            self.goal = Some(FillGoal {
                 first_offset: copied,
                 end_offset,
                 horizon: None,
@@ -686,6 +689,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
     /// failed to.
     fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         match (self.stage, inputs.stopped_end) {
+            // The fillers went with the topic that was replaced, so nothing is left to clean.
             _ if !inputs.is_same_topic => BulkTask::Write(FillStage::None),
             (_, None) if self.lacks_last_record() => {
                 self.request(BulkTask::Observe(FillStage::Filling), inputs.now)

@@ -20,8 +20,8 @@ use crate::types::{TopicId, TopicPartition};
 /// A cause for a change of a partition's state. `T` is a point in time.
 #[derive(Clone, Debug)]
 pub enum Event<T> {
-    /// The partition belongs to this process. Its topic may have failed, recovered or been
-    /// replaced.
+    /// The partition belongs to this process. The event comes again when its topic fails or
+    /// recovers. `is_replaced` says that the destination topic has another id than before.
     Assigned { is_replaced: bool },
     /// The group gives the partition to another process.
     Revoked,
@@ -33,7 +33,7 @@ pub enum Event<T> {
     Written,
     /// Takes the next step from the recorded state to the desired state.
     Reconcile,
-    /// `kind` is the label of the error in the metrics.
+    /// The work on the partition has failed. `kind` is the label of the error in the metrics.
     Error {
         kind: &'static str,
         reason: Reason,
@@ -46,7 +46,7 @@ pub enum Event<T> {
 
     /// Both logs agree. `unread`: the destination has no record that a consumer could have read.
     Compared { unread: bool },
-    /// Both logs cannot be compared now.
+    /// The comparison of both logs has no result yet, and is tried again.
     Incomparable(Incomparable<T>),
     /// The append machine has found the end of the destination's log.
     Positioned,
@@ -60,7 +60,7 @@ pub enum Event<T> {
     Acknowledged(i64),
     /// Since when a new leader of the source has not confirmed that it has the copied records.
     SourceLeader { unconfirmed_since: Option<T> },
-    /// Open transactions of the source hold the partition back, or no longer do.
+    /// Open transactions of the source hold the partition back; `None` when this ends.
     HeldBack(Option<HeldBack<T>>),
     /// A DeleteRecords request was sent, or has failed.
     Trim(Trim<T>),
@@ -94,8 +94,10 @@ pub struct Now<'a, T> {
     pub name: &'a TopicPartition,
     pub retry: &'a RetryPolicy,
     pub on_divergence: OnDivergence,
+    /// The partition in the state topic.
     pub recorded: &'a Recorded,
     pub machine: &'a AppendMachine,
+    /// How far the partition's topic is prepared; `None` if the mirror has no entry for it.
     pub topic: Option<&'a TopicEntry>,
     pub destination_topic_id: TopicId,
     /// The recorded failure is about an earlier destination topic.
@@ -104,7 +106,7 @@ pub struct Now<'a, T> {
     pub may_start: bool,
     /// The log may have fillers that consumers can see, or may soon get them.
     pub fills_in_bulk: bool,
-    /// For the reasons in the state topic, in [`Failure`] and in the gate of the topic.
+    /// Converts the reasons that the state topic, [`Failure`] and `TopicGate` have as text.
     pub reasons: ReasonCodec,
 }
 
@@ -113,9 +115,10 @@ pub struct Now<'a, T> {
 pub enum Effect<T> {
     /// Queue a write to the state topic.
     Write(PartitionWrite),
-    /// Replace the append machine, and drop the queue and all responses.
+    /// Replace the append machine, and drop the queue and all responses. No record is lost by this:
+    /// the next start asks the destination where its log ends, and fetches from there.
     EndWork,
-    /// The same, and the new machine reads the end of the destination's log.
+    /// As [`Effect::EndWork`], and the new machine reads the end of the destination's log at once.
     Restart,
     /// Stop fetching, sending and filling.
     StandStill,
@@ -127,24 +130,28 @@ pub enum Effect<T> {
     Copy,
     /// Send [`Event::StopStep`] or [`Event::Drained`].
     Advance,
+    /// Fetch the next records from the source.
     Fetch,
+    /// Append what the queue has.
     Append,
     /// Request that the configs of the topic are held.
     HoldConfigs,
     /// Tell the group that the partition is free, and forget it.
     Release,
 
-    /// A stop begins to copy the last records.
+    /// A stop begins to copy the last records, and does not back off for other producers.
     CatchUp,
-    /// A stop leaves records at the source.
+    /// Report that a stop leaves records at the source.
     LeaveBehind(Shortfall),
     /// Read the ends of the source's log.
     ReadSourceEnds,
-    /// The same, only for the WARN. The stop does not wait for the response.
+    /// Read the ends of the source's log only to warn of the records that stay behind. The stop
+    /// does not wait for the response.
     CountMissing,
     /// Read the transactions of the source in this range.
     ReadUndecided(Range<i64>),
-    /// Fetch again from the end of the copy.
+    /// Drop the queue, and fetch again from the end of the copy. The source still has what the
+    /// queue had.
     DropQueue,
     /// Write the fence if a request can still land, or else check the end of the log.
     Fence,
@@ -158,21 +165,33 @@ pub enum Effect<T> {
 /// A change that operators should see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report<T> {
-    Mirroring { offset: i64 },
+    /// The copy of records begins at this offset.
+    Mirroring {
+        offset: i64,
+    },
+    /// The partition has ended its work, because it is paused or stopped.
     Resting,
-    NextProducerId { generation: i32 },
-    Stopped { end: i64, fenced: bool },
+    /// The producer id has no epochs left, and the id of this generation replaces it.
+    NextProducerId {
+        generation: i32,
+    },
+    /// The destination's log ends at `end`. `fenced` says that no late append can land there.
+    Stopped {
+        end: i64,
+        fenced: bool,
+    },
     Failed(FailureReport<T>),
 }
 
 /// A new failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureReport<T> {
+    /// The label of the error in the metrics.
     pub kind: &'static str,
     pub failure: Failure<T>,
     /// Failures in a row before this failure.
     pub attempt: u32,
-    /// The log has this reason already, or an earlier attempt.
+    /// The partition has failed for this reason already, or this failure is that of a retry.
     pub is_repeated: bool,
     /// The mirror's coordinator applies `on_divergence`, and reports it.
     pub is_repaired: bool,
@@ -181,7 +200,9 @@ pub struct FailureReport<T> {
 /// Why a stop does not copy the last records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shortfall {
+    /// The source does not answer.
     SourceGone,
+    /// The partition has not got beyond the comparison of both logs.
     NeverMirroring,
     /// The source did not send the offsets behind its last stable offset.
     Undecided,

@@ -166,6 +166,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 return vec![Effect::Advance];
             }
             (Event::Undecided(undecided), State::Stopping { stop, .. }) => {
+                // The queue is fetched again, so that the open transactions count as aborted in it.
                 *stop = Stop::catch_up(Goal::Undecided(undecided), now.time);
                 return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
             }
@@ -453,6 +454,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
 
         match &self.state {
+            // The last steps of a stop need only the end of the destination's log. A failure here
+            // would keep the topic from its clients.
             State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
             State::Stopping { .. } => {
                 return self.stop_after_error((now.reasons.encode)(&reason));
@@ -681,6 +684,8 @@ impl<T: TimePoint> Lifecycle<T> {
         effects
     }
 
+    /// Goes on with the stop without the last records. Clients wait for the topic, and the records
+    /// stay at the source: `LeaveBehind` tells the operator.
     fn give_up(&mut self, shortfall: Shortfall) -> Effects<T> {
         let Some(stop) = self.state.stop_mut() else {
             return Vec::new();
@@ -706,7 +711,8 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 }
 
 impl<T> Lifecycle<T> {
-    /// Lets a stop that has written its control record write another.
+    /// Lets a stop that has written its control record write another. The stop passes `Drain`
+    /// again, so the same conditions hold as for the first.
     pub fn fence_again(&mut self) {
         if let State::Stopping {
             stop: stop @ Stop::Replicate { .. },

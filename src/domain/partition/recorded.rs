@@ -81,7 +81,8 @@ impl Recorded {
         self.data_loss().gap.is_some() && !self.is_settled()
     }
 
-    /// A later write replaces a write that has not been sent.
+    /// Queues a write. It replaces a write that has not been sent, because only the newest state
+    /// counts. Losses and fill stages are [kept](PartitionWrite::in_place_of).
     pub fn queue(&mut self, write: PartitionWrite) {
         self.queued = Some(write.in_place_of(self.queued.take().unwrap_or_default()));
     }

@@ -57,6 +57,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
 
     /// Takes the brokers whose replica is in sync now, and returns the scans that are due.
     pub(super) fn due(&mut self, brokers: &[BrokerId], now: T) -> Vec<(BrokerId, Range<i64>)> {
+        // A replica that is not in sync is not scanned. When it returns, its scan begins at the
+        // start of the range again.
         self.replicas
             .retain(|replica| brokers.contains(&replica.broker));
         for &broker in brokers {

@@ -222,6 +222,8 @@ impl<T: TimePoint> Stop<T> {
                 *ask_at = None;
                 Task::AskUndecided(inputs.copied..*end)
             }
+            // The fence cuts off no request of this owner, because all responses are in.
+            // `may_decide` says that it cuts off no later owner either.
             Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
                 None if inputs.is_same_topic => {
                     *self = Self::Fence { offset: None };
@@ -255,6 +257,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     fn fence(&mut self, offset: i64, inputs: &StopInputs<T>) -> Task {
+        // truemirror has written nothing to a replaced topic, and must not begin with a fence.
         if !inputs.is_same_topic {
             return self.end(offset, false);
         }
@@ -372,6 +375,8 @@ impl<T: TimePoint> CatchUp<T> {
             .starved
             .filter(|starvation| starvation.copied == copied);
         self.starved = is_starved.then(|| ongoing.unwrap_or(Starvation { since: now, copied }));
+        // The source has owed records for the whole limit. The stop gives them up, because clients
+        // wait for the topic.
         if let Some(starvation) = self.starved
             && starvation.since + source_liveness::RECORDS < now
         {

@@ -1,5 +1,6 @@
-//! The transactions behind a source's last stable offset that a stop does not copy. Must not read
-//! logs.
+//! The transactions behind a source's last stable offset that a stop does not copy. They are
+//! aborted or still open, so no read_committed consumer of the source has seen their records. Must
+//! not read logs.
 
 use std::collections::HashMap;
 

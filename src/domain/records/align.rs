@@ -28,7 +28,8 @@ pub struct Ends {
 }
 
 /// Records that both logs have, because truemirror copied one log from the other before. They are
-/// not compared again, except for the last [`COMPARED_OFFSETS`].
+/// not compared again, except for the last [`COMPARED_OFFSETS`]: the turn is recorded with the ids
+/// of both topics, and a log changes at its end, where that comparison looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommonRecords {
     /// Both logs have the same records below this offset; 0 if unknown.
@@ -43,8 +44,9 @@ pub struct CommonRecords {
 }
 
 impl CommonRecords {
-    /// The ends without the first records of the source, if only the destination's own retention
-    /// has removed them.
+    /// The ends as if the source began where the destination does, if only the destination's own
+    /// retention has removed the records in front. Any other removal stays visible, and
+    /// [`judge_ends`] refuses it.
     pub fn without_removed(self, ends: Ends) -> Ends {
         let start = ends.destination_log_start_offset;
         if start > self.removable_below() {

@@ -69,16 +69,19 @@ pub fn plan<'a>(
         let batch = seen.header;
         // `aborted` must see every batch, also one that lies below the cursor.
         let is_aborted = aborted.hides(batch, seen.abort_marker);
+        // A fetch returns whole batches, so it can repeat offsets that are planned already.
         if batch.end_offset() <= next_offset {
             continue;
         }
 
         let epoch = batch.partition_leader_epoch;
+        // The source returns batches in order and leaves none out, so it has no record in between.
         if batch.base_offset > next_offset {
             fill(&mut actions, batch.base_offset, epoch);
             next_offset = batch.base_offset;
         }
 
+        // A read_committed consumer gets no record of these batches, so fillers lose nothing.
         if is_aborted || batch.has(BatchHeader::CONTROL) || batch.record_count == 0 {
             fill(&mut actions, batch.end_offset(), epoch);
         } else if let Err(codec) = batch.codec() {

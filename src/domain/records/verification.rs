@@ -11,17 +11,17 @@ const FIRST_SAMPLE: i64 = 1_000;
 /// Maximum number of offsets of a sample.
 const LARGEST_SAMPLE: i64 = 1_000_000;
 
-/// Earlier samples are remembered in this many stretches at most.
-const STRETCHES: usize = 16;
+/// Earlier samples are remembered in this many ranges at most.
+const MOST_RANGES: usize = 16;
 
 /// Offsets of which `compared` were found equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stretch {
+struct ComparedRange {
     offsets: Range<i64>,
     compared: i64,
 }
 
-impl Stretch {
+impl ComparedRange {
     /// The part inside `bounds`. Assumes that the offsets outside were the compared ones, so that
     /// the count is never too high.
     fn inside(&self, bounds: &Range<i64>) -> Option<Self> {
@@ -42,7 +42,7 @@ fn length(offsets: &Range<i64>) -> i64 {
 pub struct Verified {
     equal: Option<Range<i64>>,
     /// Earlier samples, by offset. They can overlap `equal`, but not each other.
-    earlier: Vec<Stretch>,
+    earlier: Vec<ComparedRange>,
     /// Offsets of the next sample.
     count: i64,
 }
@@ -65,25 +65,25 @@ impl Verified {
 
     /// How many of 10,000 offsets of `log` were found equal, rounded down.
     pub fn share(&self, log: &Range<i64>) -> i16 {
-        let stretches = self.stretches().into_iter();
-        let inside = stretches.filter_map(|stretch| stretch.inside(log));
-        let compared: i128 = inside.map(|stretch| i128::from(stretch.compared)).sum();
+        let ranges = self.compared_ranges().into_iter();
+        let inside = ranges.filter_map(|range| range.inside(log));
+        let compared: i128 = inside.map(|range| i128::from(range.compared)).sum();
 
         let parts = (compared * 10_000).checked_div(length(log).into());
         parts.and_then(|parts| parts.try_into().ok()).unwrap_or(0)
     }
 
     /// All compared offsets, without overlaps.
-    fn stretches(&self) -> Vec<Stretch> {
+    fn compared_ranges(&self) -> Vec<ComparedRange> {
         let Some(equal) = &self.equal else {
             return Vec::new();
         };
 
         let inside = |bounds: Range<i64>| {
             let earlier = self.earlier.iter();
-            earlier.filter_map(move |stretch| stretch.inside(&bounds))
+            earlier.filter_map(move |range| range.inside(&bounds))
         };
-        let newest = Stretch {
+        let newest = ComparedRange {
             offsets: equal.clone(),
             compared: length(equal),
         };
@@ -93,11 +93,11 @@ impl Verified {
         below.chain([newest]).chain(above).collect()
     }
 
-    /// Remembers `equal` before a sample that does not touch it. Too many stretches cost precision,
-    /// not memory.
+    /// Remembers `equal` before a sample that does not touch it. If there are too many ranges, the
+    /// oldest two become one, with the sum of their counts.
     fn set_aside(&mut self) {
-        self.earlier = self.stretches();
-        while self.earlier.len() > STRETCHES {
+        self.earlier = self.compared_ranges();
+        while self.earlier.len() > MOST_RANGES {
             let oldest = self.earlier.remove(0);
             if let Some(next) = self.earlier.first_mut() {
                 next.offsets.start = oldest.offsets.start;
@@ -224,7 +224,7 @@ mod tests {
             verified.add(start..start + 1, 1);
         }
         assert_eq!(verified.share(&(0..100_000)), 100);
-        assert_eq!(verified.earlier.len(), STRETCHES);
+        assert_eq!(verified.earlier.len(), MOST_RANGES);
     }
 
     #[test]

@@ -8,7 +8,8 @@ use crate::state_topic::state::DesiredState;
 use crate::topics::rescue::is_rescue_topic;
 
 impl Draft<'_> {
-    /// Ends the tasks of a topic or of a rescue topic.
+    /// Records that an operator knows of the warnings about a topic or a rescue topic. Only the
+    /// warnings end: no record of a client and no ACL is removed.
     #[doc(hidden)]
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);

@@ -49,7 +49,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes the records of these ACLs.
+    /// Removes the records of these ACLs. No mirror removes an ACL without a record, so the caller
+    /// passes only ACLs that are gone, or that are to stay for good.
     pub fn forget_acls(&mut self, mirror: &Arc<str>, rules: impl IntoIterator<Item = AclRule>) {
         for rule in rules {
             let mirror = Arc::clone(mirror);

@@ -29,6 +29,8 @@ impl Draft<'_> {
         }
     }
 
+    /// Removes the records of commands of a deleted mirror. It takes no further turn, and its
+    /// stopped topics keep a record of their own (see [`Draft::forget_mirror`]).
     pub(super) fn remove_commands(&mut self, mirror: &Arc<str>) {
         let all_keys = self.shard.commands.keys().chain(self.commands.keys());
         let keys: Vec<_> = all_keys
@@ -59,7 +61,8 @@ impl Draft<'_> {
         self.set_commands(key, Some(held));
     }
 
-    /// Applies each update whose record has not changed since it was planned.
+    /// Applies each update whose record has not changed since it was planned. A changed record can
+    /// have a later command, which the update would overwrite.
     #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
         // The deletion of a mirror removes its records of commands once, so a later record would
@@ -76,8 +79,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the records of commands for topics that are gone, unless a record has changed or the
-    /// mirror has the name again.
+    /// Removes the records of commands for topics that are gone: a command belongs to one topic,
+    /// and must not give a direction to the next topic of the name. A record stays if it has
+    /// changed or if the mirror has the name again, because it can then be about that next topic.
     #[doc(hidden)]
     pub fn forget_commands(&mut self, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) {
         for (topic, old) in topics {

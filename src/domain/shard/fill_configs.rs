@@ -33,6 +33,8 @@ impl Draft<'_> {
         Some(restored)
     }
 
+    /// Removes the values to restore that a bulk fill has added. The caller has set these configs
+    /// back, so a stop has nothing left to do for them.
     #[doc(hidden)]
     pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {

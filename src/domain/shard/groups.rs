@@ -126,8 +126,9 @@ impl Draft<'_> {
         let fits =
             |key: &GroupKey| matches!(key, GroupKey::Commits { topic: name, .. } if name == topic);
         for (key, value) in self.group_range(mirror, first, fits) {
-            // A group that must still go back keeps its record: an earlier limit can be lower than
-            // the new end.
+            // All commits count as inherited from here on, so the record of a group's own commits
+            // can go. A group that must still go back keeps its record: an earlier limit can be
+            // lower than the new end.
             let kept = match value {
                 GroupValue::Commits(mut own) if !own.limits.is_empty() => {
                     keep_lower(&mut own.limits, ends);

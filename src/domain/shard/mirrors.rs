@@ -63,6 +63,9 @@ impl Draft<'_> {
 
     /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its
     /// stopped topics, which belong to clients, with the history of their partitions.
+    ///
+    /// No record is needed to set a topic back: [`Draft::delete_mirror`] has refused a mirror with
+    /// an unfinished topic.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
         self.remove_commands(mirror);
@@ -74,7 +77,7 @@ impl Draft<'_> {
             if let Some(StateValue::StoppedTopic(before)) = self.get(&key)
                 && before.destination_topic_id == value.destination_topic_id
             {
-                value.histories = newest(value.histories.iter().chain(&before.histories));
+                value.histories = newest_turns(value.histories.iter().chain(&before.histories));
             }
             self.put(key, Some(StateValue::StoppedTopic(value)));
         }
@@ -137,8 +140,9 @@ impl Draft<'_> {
     }
 }
 
-/// The newest turn of each partition and source topic.
-fn newest<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
+/// The newest turn of each partition and source topic. Older turns can go, because only the newest
+/// turn says which records both logs have.
+fn newest_turns<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
     let mut sorted: Vec<_> = histories.copied().collect();
     sorted.sort_by_key(|(index, history)| {
         (*index, history.source_topic_id.0, Reverse(history.round))

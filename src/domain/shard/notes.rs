@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use super::{Draft, Shard};
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
+use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{GroupKey, StateKey};
 
-/// True for a key that ends with the topic of the note.
-fn ends_with(key: &StateKey, note: &NoteKey) -> bool {
+/// True for a key of the mirror and topic that the note is about.
+fn belongs_to_topic_of(key: &StateKey, note: &NoteKey) -> bool {
     let topic = match key {
         StateKey::LastMirrorEpochs(key) | StateKey::Partition(key) | StateKey::History(key) => {
             &key.partition.topic
@@ -34,7 +35,7 @@ impl Shard {
     /// True if the shard has a record of the topic of this note.
     #[doc(hidden)]
     pub fn has_topic_of(&self, note: &NoteKey) -> bool {
-        self.values.keys().any(|key| ends_with(key, note))
+        self.values.keys().any(|key| belongs_to_topic_of(key, note))
     }
 }
 
@@ -74,9 +75,18 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the notes that a stop or a start of the topic outdates.
-    pub(super) fn outdate_notes(&mut self, mirror: &Arc<str>, topic: &Arc<str>, stops: bool) {
-        let notes: &[NoteKind] = if stops {
+    /// Removes the notes that a stop or a start of the topic outdates. `desired` is the new state.
+    ///
+    /// A stop ends the turn. A permission to repair, or an operator's choice of a side, must not
+    /// hold for the next turn, before which clients may write. A start begins another copy, so the
+    /// progress of the last one and its acknowledgement say nothing about it.
+    pub(super) fn outdate_notes(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        desired: DesiredState,
+    ) {
+        let notes: &[NoteKind] = if desired == DesiredState::Stopped {
             &[
                 NoteKind::FenceRemoved,
                 NoteKind::Repaired,
@@ -96,17 +106,22 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the records of an ended topic from this state partition.
+    /// Removes the records of an ended topic from this state partition. They are about topics that
+    /// are [gone](crate::topics::ending), and the mirror has removed its ACLs of the name. Or
+    /// their stop is complete, and their source was built anew.
     #[doc(hidden)]
     pub fn forget_ended(&mut self, ended: &NoteKey) {
-        // The state partition of the mirror knows if a new topic has the name by now.
+        // The mirror's own state partition has the note. If the note is gone there, the removal is
+        // complete, and a record of this name belongs to a new topic.
         if self.mirror(&ended.mirror).is_some() && self.note(ended).is_none() {
             return;
         }
 
         let keys = self.shard.values.keys().chain(self.latest.keys());
-        let keys_of_topic: BTreeSet<_> =
-            keys.filter(|key| ends_with(key, ended)).cloned().collect();
+        let keys_of_topic: BTreeSet<_> = keys
+            .filter(|key| belongs_to_topic_of(key, ended))
+            .cloned()
+            .collect();
         for key in keys_of_topic {
             self.put(key, None);
         }

@@ -145,7 +145,8 @@ impl Draft<'_> {
         let commands = new_topics_after_command(&snapshot, command.cause, command.now_ms);
         self.set_commands(key, Some(commands));
 
-        // Each claim was planned before this command.
+        // Each claim was planned before this command, and would begin to copy into a topic that the
+        // command has given to the clients.
         for topic in self.claimed_topics(mirror) {
             self.withdraw_claim(mirror, &topic);
         }
@@ -163,8 +164,8 @@ impl Draft<'_> {
         // A stop since the configs were read may itself have removed them.
         topics.retain(|topic| {
             let commands = self.commands(&Scope::Topic(Arc::clone(topic)).of(mirror));
-            let both = commands.zip(self.topic(mirror, topic));
-            both.is_some_and(|(commands, record)| commands.holds(record))
+            let recorded = commands.zip(self.topic(mirror, topic));
+            recorded.is_some_and(|(commands, record)| commands.holds(record))
         });
 
         for topic in &topics {

@@ -25,7 +25,8 @@ impl Draft<'_> {
         recorded
     }
 
-    /// Clears the records of these topics.
+    /// Records that these topics have no ACL of ours. The caller has removed the ACLs first, so
+    /// none stays behind without a record.
     pub fn forget_denials(
         &mut self,
         mirror: &Arc<str>,

@@ -74,18 +74,18 @@ impl Draft<'_> {
     pub fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
         let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
-        let leaves = self.topic(mirror, topic).is_none()
+        let is_left_to_clients = self.topic(mirror, topic).is_none()
             && self.mirror(mirror).is_some_and(|mirror| !mirror.deleting)
             && names.all(|name| self.topic(mirror, name).is_none_or(is_stopped));
 
-        if leaves {
+        if is_left_to_clients {
             let stopped = TopicValue {
                 desired: DesiredState::Stopped,
                 ..TopicValue::default()
             };
             self.put_topic(mirror, topic, stopped);
         }
-        leaves
+        is_left_to_clients
     }
 
     /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.

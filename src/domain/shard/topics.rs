@@ -53,11 +53,14 @@ impl Draft<'_> {
 
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
-            // A start is a new turn, which only a mirror with a pair counts.
+            // A start begins a new turn, so the number and the claim of the last turn end. A mirror
+            // with a pair numbers the new turn in `start_turn`.
             if change == TopicChange::Start {
                 new.turn = 0;
                 new.claim = None;
             }
+
+            // These fields describe one stop, and do not hold for the next desired state.
             new.leader_epochs.raise = Raise::Off;
             new.stop_adds = None;
             new.stopped_with_all = false;
@@ -78,15 +81,16 @@ impl Draft<'_> {
     ) -> Result<DesiredState, Refusal> {
         let key = topic_key(mirror, topic);
         let record = self.topic(mirror, topic);
-        let is_gone = match self.mirror(mirror) {
+        let is_mirror_gone = match self.mirror(mirror) {
             Some(mirror) => mirror.deleting,
             None => record.is_none(),
         };
-        if change == TopicChange::Start && is_gone {
+        if change == TopicChange::Start && is_mirror_gone {
             return Err(Refusal::NotBegun);
         }
 
         let old = record.ok_or(Refusal::UnknownTopic)?;
+
         // A record of this draft is later than every offset that a request can have seen.
         let written_at = if self.latest.contains_key(&key) {
             Some(i64::MAX)
@@ -109,24 +113,25 @@ impl Draft<'_> {
         }
     }
 
-    /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a
-    /// recreation with its id, the record of our ACL and the name of the rescue topic. Keeps the
-    /// first number of partitions and the configs of a bulk fill while the same destination topic
-    /// is held.
+    /// Records a topic as the mirror has `seen` it, before the mirror works on it.
+    ///
+    /// The caller's view can be older than the record. So every field that a command or another
+    /// step writes keeps its recorded value. The first number of partitions and the configs of a
+    /// bulk fill stay only while the same destination topic is held.
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut seen: TopicValue) {
         let old = self.topic(mirror, topic);
-        let held = old.filter(|old| {
+        let held_record = old.filter(|old| {
             old.destination_topic_id == seen.destination_topic_id
                 && !old.restored_configs.is_empty()
         });
         if !seen.was_with_clients()
-            && let Some(old) = held
+            && let Some(old) = held_record
         {
             cleaning::keep(&old.restored_configs, &mut seen.restored_configs);
         }
 
         let new = TopicValue {
-            first_partitions: held
+            first_partitions: held_record
                 .and_then(|old| old.first_partitions)
                 .or(seen.first_partitions),
             desired: old.map(|old| old.desired).unwrap_or_default(),
@@ -170,8 +175,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the record of a topic that belongs to another mirror. There is nothing to stop or to
-    /// set back.
+    /// Removes the record of a topic that the mirror has not changed: the topic belongs to another
+    /// mirror, its creation has failed, or only a claim or a stop has recorded it. The caller must
+    /// know this, because the values that a stop would set back go with the record.
     pub fn forget_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
@@ -196,9 +202,11 @@ impl Draft<'_> {
         is_held
     }
 
-    /// Records the id of a destination topic, with or without the mark of a recreation. Returns
-    /// false and writes nothing if the topic should get the mark but its desired state is not
-    /// MIRRORING.
+    /// Records the ids of a topic. With `recreating`, it also marks the destination topic for a
+    /// [recreation or truncation](crate::failback::recreate), and without, it removes that mark.
+    ///
+    /// Returns false and writes nothing if the topic should get the mark but its desired state is
+    /// not MIRRORING: clients may use a stopped topic, and an operator has halted a paused one.
     pub fn mark_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -212,10 +220,11 @@ impl Draft<'_> {
             return false;
         }
 
-        let marked = recreating.then_some(destination_topic_id);
+        let mark = recreating.then_some(destination_topic_id);
         let is_same_topic = old.destination_topic_id == destination_topic_id;
         let rescue_is_open = old.rescue_is_open && is_same_topic;
-        let begins_recreation = recreating && old.recreating != marked && !rescue_is_open;
+        let begins_recreation = recreating && old.recreating != mark && !rescue_is_open;
+
         // The rescue topic of an earlier recreation has other records.
         let rescue_topic = if begins_recreation {
             None
@@ -231,11 +240,10 @@ impl Draft<'_> {
         let new = TopicValue {
             source_topic_id,
             destination_topic_id,
-            recreating: marked,
+            recreating: mark,
             rescue_topic,
             rescue_is_open,
             first_partitions,
-
             ..old.clone()
         };
 
@@ -285,19 +293,22 @@ impl Draft<'_> {
         }
     }
 
+    /// Writes the record of a topic with its next state epoch.
     pub(super) fn put_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut value: TopicValue) {
         value.state_epoch = value.state_epoch.saturating_add(1);
+        // Producers belong at the source of a topic that is mirrored, so there is nothing to watch.
         if value.desired != DesiredState::Stopped {
             value.source_watch = None;
         }
 
         let is_stopped = value.desired == DesiredState::Stopped;
-        let was_stopped = self
-            .topic(mirror, topic)
-            .map(|old| old.desired == DesiredState::Stopped);
-        if was_stopped == Some(!is_stopped) {
-            self.outdate_notes(mirror, topic, is_stopped);
+        let old = self.topic(mirror, topic);
+        let stops_or_starts =
+            old.is_some_and(|old| (old.desired == DesiredState::Stopped) != is_stopped);
+        if stops_or_starts {
+            self.outdate_notes(mirror, topic, value.desired);
         }
+
         self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));
     }
 }

@@ -71,6 +71,8 @@ impl Draft<'_> {
         false
     }
 
+    /// Ends a claim that has not become a turn. The mirror has not touched the topic under the
+    /// claim, so a record that only the claim has made can go.
     pub(super) fn withdraw_claim(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.topic(mirror, topic).and_then(|record| record.claim) {
             Some(Claim::First) => self.forget_topic(mirror, topic),

@@ -22,7 +22,8 @@ pub enum FenceChange {
     /// ACLs for these principals replace the fence with this id at the destination. There are none
     /// if the fence is gone.
     Replace(i64, Vec<Arc<str>>),
-    /// ACLs deny exactly these principals at the destination.
+    /// ACLs deny exactly these principals at the destination. The [`Standby`] proves that no client
+    /// is meant to write there.
     Deny(Standby, Vec<Arc<str>>),
     /// Somebody has removed the ACLs of these principals at the destination.
     Removed(Vec<Arc<str>>),
@@ -35,11 +36,13 @@ pub enum FenceChange {
 impl FenceChange {
     /// Changes the record. False if a stop came first: nobody would remove the ACLs.
     pub fn apply(self, topic: &mut TopicValue) -> bool {
+        // A stop removes the ACLs that the record has. It would miss an ACL that is recorded later.
         match self {
             Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
             Self::Deny(..) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
                 return false;
             }
+
             Self::Set(id) => topic.write_fences.at_source = Some(id),
             Self::Forget => topic.write_fences.at_source = None,
             Self::Adopt(id) => {
@@ -53,6 +56,7 @@ impl FenceChange {
                 fences.denied.sort();
                 fences.denied.dedup();
             }
+
             Self::Replaced => topic
                 .write_fences
                 .denied
@@ -64,6 +68,7 @@ impl FenceChange {
                 .retain(|principal| !gone.contains(principal)),
             Self::Lifted => topic.write_fences.denied.clear(),
         }
+
         true
     }
 }

@@ -41,7 +41,7 @@ pub enum FollowerResponse {
 
 /// How far a follower is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum FollowerProgress {
     /// It was told that its log has the right end.
     Notified,
     /// It has requested again, so it knows.
@@ -58,7 +58,7 @@ pub struct CutLog {
     followed: LeaderEpoch,
     /// The epoch in which we lead. A follower names it first.
     leads_in: Option<LeaderEpoch>,
-    followers: BTreeMap<BrokerId, Progress>,
+    followers: BTreeMap<BrokerId, FollowerProgress>,
     closed: bool,
 }
 
@@ -88,7 +88,7 @@ impl CutLog {
 
     /// True if the logs of all these brokers end here, and they know it.
     pub fn is_cut_at(&self, brokers: &[BrokerId]) -> bool {
-        let knows = |id: &BrokerId| self.followers.get(id) == Some(&Progress::Confirmed);
+        let knows = |id: &BrokerId| self.followers.get(id) == Some(&FollowerProgress::Confirmed);
         self.leads() && brokers.iter().all(knows)
     }
 
@@ -116,6 +116,8 @@ impl CutLog {
             }
         }
 
+        // This response makes the follower remove its records behind `end`. It never names an end
+        // below `self.end`: if we do not know where an epoch ends, we do not answer as a leader.
         if request.last_epoch != LeaderEpoch::NONE {
             let Some((epoch, end)) = self.end_of(request.last_epoch) else {
                 return FollowerResponse::NotLeader;
@@ -135,10 +137,10 @@ impl CutLog {
 
         // A follower that asks a second time has got our first response.
         if let Some(progress) = self.followers.get_mut(&follower) {
-            *progress = Progress::Confirmed;
+            *progress = FollowerProgress::Confirmed;
             return FollowerResponse::NothingNew;
         }
-        self.followers.insert(follower, Progress::Notified);
+        self.followers.insert(follower, FollowerProgress::Notified);
         FollowerResponse::AtEnd
     }
 

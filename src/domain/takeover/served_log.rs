@@ -174,6 +174,7 @@ impl<C: Clone> ServedLog<C> {
             self.fail(reason);
         }
 
+        // No follower has got the later strides, so all logs stay equal without them.
         self.strides.retain(|stride| stride.end <= sent_end);
 
         self.end_feed();
@@ -238,6 +239,7 @@ impl<C: Clone> ServedLog<C> {
         follower.at = offset;
         follower.knows = follower.told;
 
+        // Every follower has the strides below the lowest end, so none asks for them again.
         let ends = self.followers.values().map(|follower| follower.at);
         let lowest = ends.min().unwrap_or(offset);
         self.high_watermark = lowest;
@@ -265,6 +267,8 @@ impl<C: Clone> ServedLog<C> {
             None
         };
         let response = match next_stride {
+            // The follower empties its log for this response. The gate is open, so its log ends
+            // where it was compared, and has no record that another writer has added since.
             Some(Stride { end, chunk: None }) => {
                 follower.sent_to = *end;
                 Served::OutOfRange

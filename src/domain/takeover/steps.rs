@@ -42,6 +42,7 @@ pub enum TakeoverStep {
     /// adds truemirror may be pending, and must be cancelled first.
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
+    /// Nothing is lost by this, because truemirror has no record that exists only there.
     Fence,
     /// Elect a real broker, although only truemirror is in sync. Each real broker was in sync when
     /// truemirror joined, and no record of a client was replicated since then. So each has all

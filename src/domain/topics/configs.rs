@@ -76,6 +76,8 @@ pub fn differences(
             };
         differs.then(|| (Arc::clone(key), value.clone()))
     });
+    // The source has no own value for these keys, so the copy goes back to the default. A value
+    // that the broker hides is left alone.
     let to_remove = destination
         .iter()
         .filter(|(key, value)| value.is_some() && !source.contains_key(*key))
@@ -196,8 +198,8 @@ struct FailedChange {
 pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), FailedChange>);
 
 impl Ledger {
-    /// The differences of a topic to send now. Forgets entries without a difference, or with
-    /// another value.
+    /// The differences of a topic to send now. A refusal holds only for the refused value, so an
+    /// entry is forgotten when its key has no difference or another value.
     pub fn due(
         &mut self,
         topic: &Arc<str>,
@@ -262,7 +264,7 @@ impl Ledger {
         })
     }
 
-    /// Forgets all other topics.
+    /// Forgets the topics that are not mirrored. At worst a refused change is sent once more.
     pub fn retain(&mut self, is_mirrored: impl Fn(&Arc<str>) -> bool) {
         self.0.retain(|(topic, _), _| is_mirrored(topic));
     }

@@ -11,7 +11,11 @@ pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
     compare_topic_ids(known, listed, 0) != TopicIdentity::Same
 }
 
-/// True if the records of a topic must go. `source` is `None` while the source does not answer.
+/// True if the records of a topic must go. `source` and `destination` are the ids that the clusters
+/// list under the name. The outer `None` of `source` says that the source does not answer.
+///
+/// The records go only if the destination topic that they are about is gone. So no held config is
+/// left to set back, and no copy loses its history. A silent source never counts as a loss.
 pub fn has_ended(
     record: &TopicValue,
     source: Option<Option<TopicId>>,
@@ -25,6 +29,8 @@ pub fn has_ended(
         return lost_source && destination.is_none() && record.is_unfinished();
     }
 
+    // The stop would only give the topic back, and the topic is deleted. During a recreation it is
+    // missing on purpose.
     let has_nothing_to_stop = destination.is_none()
         && record.is_to_be_given_back()
         && record.recreating.is_none()

@@ -97,6 +97,7 @@ pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction 
         (_, true, true) => AclAction::Keep,
         // The ACL is the write fence of a switch.
         (_, true, false) if topic.write_fences.taken.is_some() => AclAction::Nothing,
+        // The record says that the ACL is ours, and the configuration does not ask for it.
         (_, true, false) => AclAction::Lift,
         (DesiredState::Mirroring, false, true) if is_held && topic.is_held() => AclAction::Deny,
         (DesiredState::Paused, false, true) if topic.may_be_denied() => AclAction::Deny,

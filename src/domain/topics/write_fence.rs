@@ -50,7 +50,8 @@ pub enum FenceState {
     Switching,
     /// The topic is stopped. The fence stays.
     Standing,
-    /// The topic is mirrored again, or its switch has given up. The fence must go.
+    /// The topic is mirrored again, or its switch has given up. Its clients belong at the source,
+    /// so the fence must go.
     Abandoned,
 }
 
@@ -146,6 +147,7 @@ impl ClusterAcls {
                     .all(|right| right.is_everybody || has_by_name(right))
         };
         let (own_principals, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
+        // An ACL that exists already is not recorded as ours, so a stop does not remove it.
         others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
 
         let is_recognised = is_named || !own_principals.is_empty();

@@ -209,6 +209,7 @@ struct Pair<'s> {
     is_source_active: bool,
 }
 
+/// The direction, the next act and the permissions of each topic in the snapshot.
 pub fn plan(snapshot: &Snapshot) -> Plan {
     let new_topics = Positions::of_new_topics(snapshot);
     let topics: Vec<Topic<'_>> = snapshot
@@ -466,6 +467,7 @@ impl<'s> Topic<'s> {
         link != Link::Unreadable && (is_first_start || (is_new(ours.phase) && is_new(theirs.phase)))
     }
 
+    /// The permission to fence or to remove. Each check stands for a fact at the top of this file.
     fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
         if self.positions.ours.phase != Phase::Copying || self.recorded != Direction::Source {
             return Err(NoStandby::NotCopied);
@@ -664,6 +666,7 @@ impl<'s> Topic<'s> {
         }
     }
 
+    /// The change of this site's record of commands that the records of the pair call for.
     fn update(&self, name: &Arc<str>) -> Option<Update> {
         let positions = &self.positions;
         let Positions { ours, theirs, .. } = positions;
