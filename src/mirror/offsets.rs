@@ -9,7 +9,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::errors::is_connection_refused;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::{EndsError, Found, LogEnds};
+use truemirror_kafka::offsets::log_ends::{EndsError, EndsResult, LogEnds};
 
 /// A broker that does not respond to such a small request in this time gets it again over a new
 /// connection.
@@ -56,7 +56,7 @@ pub(crate) async fn read_several<K, const N: usize>(
 ) -> Vec<(K, [i64; N])> {
     let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
     let responses = ends.at(broker, &in_any_epoch(&targets)).await;
-    let with_key = |((key, _), end): (_, Found<N>)| end.ok().map(|end| (key, end));
+    let with_key = |((key, _), end): (_, EndsResult<N>)| end.ok().map(|end| (key, end));
     targets
         .into_iter()
         .zip(responses)
@@ -97,7 +97,7 @@ pub(crate) async fn read_source_ends<K>(
             last_stable_offset,
             high_watermark,
         }),
-        Some(Err(EndsError::Connect(_, _, error))) if is_connection_refused(&error) => {
+        Some(Err(EndsError::Connect { source: error, .. })) if is_connection_refused(&error) => {
             Err(NoEnds::Refused)
         }
         _ => Err(NoEnds::Silent),

@@ -13,7 +13,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
-use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, shared_topics};
+use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, share_group_topics};
 
 use crate::context::TimedCluster;
 
@@ -125,5 +125,5 @@ async fn topics_at(
     if groups.is_empty() {
         return Ok(Some(Vec::new()));
     }
-    Ok(shared_topics(&connection, &groups, timeout).await?)
+    Ok(share_group_topics(&connection, &groups, timeout).await?)
 }

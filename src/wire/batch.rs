@@ -172,7 +172,8 @@ impl Batches {
         self.rest.clear();
     }
 
-    /// The size of the batch in front if all of it is there.
+    /// The size of the next batch. If the buffer has only a part of it, ends the walk and returns
+    /// `None`.
     fn complete_size(&mut self) -> Result<Option<usize>, BatchErrorKind> {
         let mut front: &[u8] = &self.rest;
         let (Ok(_base_offset), Ok(length)) = (front.try_get_i64(), front.try_get_i32()) else {
@@ -180,8 +181,9 @@ impl Batches {
             return Ok(None);
         };
 
-        let counted = usize::try_from(length).map_err(|_| BatchErrorKind::Length { length })?;
-        if counted < SMALLEST_LEGACY_LENGTH {
+        let bytes_behind_length =
+            usize::try_from(length).map_err(|_| BatchErrorKind::Length { length })?;
+        if bytes_behind_length < SMALLEST_LEGACY_LENGTH {
             return Err(BatchErrorKind::Length { length });
         }
 
@@ -192,12 +194,12 @@ impl Batches {
                 0 | 1 => return Err(BatchErrorKind::LegacyFormat { magic }),
                 _ => return Err(BatchErrorKind::UnknownFormat { magic }),
             }
-            if counted < HEADER_BYTES - LENGTH_PREFIX_BYTES {
+            if bytes_behind_length < HEADER_BYTES - LENGTH_PREFIX_BYTES {
                 return Err(BatchErrorKind::Length { length });
             }
         }
 
-        let size_bytes = counted.saturating_add(LENGTH_PREFIX_BYTES);
+        let size_bytes = bytes_behind_length.saturating_add(LENGTH_PREFIX_BYTES);
         if size_bytes > self.limit_bytes {
             return Err(BatchErrorKind::TooLarge {
                 size_bytes,
@@ -212,7 +214,7 @@ impl Batches {
         Ok(Some(size_bytes))
     }
 
-    fn step(&mut self) -> Result<Option<RawBatch>, BatchErrorKind> {
+    fn read_next(&mut self) -> Result<Option<RawBatch>, BatchErrorKind> {
         let Some(size_bytes) = self.complete_size()? else {
             return Ok(None);
         };
@@ -241,7 +243,7 @@ impl Iterator for Batches {
         if self.rest.is_empty() {
             return None;
         }
-        match self.step() {
+        match self.read_next() {
             Ok(batch) => batch.map(Ok),
             Err(fault) => {
                 let base_offset = self.rest.try_get_i64().unwrap_or(-1);
@@ -266,6 +268,7 @@ fn parse_header(mut bytes: &[u8], size_bytes: usize) -> Option<(BatchHeader, u32
     let partition_leader_epoch = LeaderEpoch(buf.try_get_i32().ok()?);
     let _magic = buf.try_get_i8().ok()?;
     let crc = buf.try_get_u32().ok()?;
+
     let header = BatchHeader {
         base_offset,
         partition_leader_epoch,
@@ -365,8 +368,8 @@ fn with_header(batch: &RawBatch, base_offset: i64, stamp: &ProducerStamp) -> [By
     };
 
     let covered = covered_fields(&header);
-    let old = batch.bytes.get(CRC_START..HEADER_BYTES).unwrap_or_default();
-    let crc = with_new_head(batch.crc(), old, &covered, payload.len());
+    let old_covered = batch.bytes.get(CRC_START..HEADER_BYTES).unwrap_or_default();
+    let crc = with_new_head(batch.crc(), old_covered, &covered, payload.len());
     [assemble(&header, &covered, crc, payload.len()), payload]
 }
 
@@ -392,11 +395,11 @@ fn covered_fields(header: &BatchHeader) -> BytesMut {
 }
 
 fn assemble(header: &BatchHeader, covered: &[u8], crc: u32, payload_bytes: usize) -> Bytes {
-    let counted = payload_bytes.saturating_add(HEADER_BYTES - LENGTH_PREFIX_BYTES);
+    let bytes_behind_length = payload_bytes.saturating_add(HEADER_BYTES - LENGTH_PREFIX_BYTES);
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES);
     bytes.put_i64(header.base_offset);
     // A payload that was read from a batch fits, and `encode_batch` refuses a larger one.
-    bytes.put_i32(i32::try_from(counted).unwrap_or(i32::MAX));
+    bytes.put_i32(i32::try_from(bytes_behind_length).unwrap_or(i32::MAX));
     bytes.put_i32(header.partition_leader_epoch.0);
     bytes.put_i8(MAGIC);
     bytes.put_u32(crc);

@@ -2,6 +2,7 @@
 //! Primitive Types"). A reader never trusts a number it read: a count or length is compared with
 //! the bytes that are left before anything is reserved. Must not know messages, sockets or tasks.
 
+use std::num::TryFromIntError;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -10,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// says. More is reserved as they are decoded.
 const RESERVED_ELEMENTS: usize = 1024;
 
-/// Slices shorter than this are copied into the framing piece: one more segment would cost more
+/// Slices shorter than this are copied into the writer's buffer: one more segment would cost more
 /// than the copy.
 const COPIED_BELOW_BYTES: usize = 256;
 
@@ -124,11 +125,33 @@ pub enum EncodeError {
     Other(Arc<str>),
 }
 
+/// How a length or a count is written.
+#[derive(Clone, Copy)]
+enum LengthFormat {
+    /// An UNSIGNED_VARINT of the length plus one, in flexible versions (KIP-482).
+    Compact,
+    Int16,
+    Int32,
+}
+
+impl LengthFormat {
+    fn of_string(compact: bool) -> Self {
+        if compact { Self::Compact } else { Self::Int16 }
+    }
+
+    fn of_bytes_or_array(compact: bool) -> Self {
+        if compact { Self::Compact } else { Self::Int32 }
+    }
+}
+
 /// Reads values from one message. Byte fields are slices of the message, not copies.
 #[derive(Clone, Debug)]
 pub struct Reader {
+    /// The bytes that are not read yet.
     bytes: Bytes,
+    /// The length of the whole message.
     total: usize,
+    /// The name of the field that is being read, for errors.
     field: &'static str,
 }
 
@@ -234,10 +257,11 @@ impl Reader {
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
             let byte = self.bytes.try_get_u8().map_err(|_| self.truncated(1))?;
-            // The fifth byte has room for four bits; more would be lost without a word.
+            // The fifth byte has room for four bits. Higher bits would be lost without an error.
             if shift == 28 && byte > 0x0f {
                 break;
             }
+
             value |= u32::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
@@ -255,26 +279,22 @@ impl Reader {
         Ok((raw >> 1).cast_signed() ^ (raw & 1).cast_signed().wrapping_neg())
     }
 
-    /// A length of the kind the layout uses; `None` is null.
-    fn length(&mut self, compact: bool, wide: bool) -> Result<Option<usize>, DecodeError> {
+    /// Reads a length or a count; `None` is null.
+    fn length(&mut self, format: LengthFormat) -> Result<Option<usize>, DecodeError> {
         let at = self.position();
-        let length = if compact {
-            i64::from(self.uvarint()?) - 1
-        } else if wide {
-            i64::from(self.i32()?)
-        } else {
-            i64::from(self.i16()?)
+        let length = match format {
+            LengthFormat::Compact => i64::from(self.uvarint()?) - 1,
+            LengthFormat::Int16 => i64::from(self.i16()?),
+            LengthFormat::Int32 => i64::from(self.i32()?),
         };
-        match length {
-            -1 => Ok(None),
-            _ => usize::try_from(length)
-                .map(Some)
-                .map_err(|_| DecodeError::NegativeLength {
-                    field: self.field,
-                    at,
-                    length,
-                }),
+        if length == -1 {
+            return Ok(None);
         }
+
+        let field = self.field;
+        usize::try_from(length)
+            .map(Some)
+            .map_err(|_| DecodeError::NegativeLength { field, at, length })
     }
 
     /// `count` bytes as a slice of the message.
@@ -287,9 +307,10 @@ impl Reader {
 
     /// (COMPACT_)NULLABLE_STRING.
     pub fn nullable_string(&mut self, compact: bool) -> Result<Option<Arc<str>>, DecodeError> {
-        let Some(length) = self.length(compact, false)? else {
+        let Some(length) = self.length(LengthFormat::of_string(compact))? else {
             return Ok(None);
         };
+
         let at = self.position();
         let bytes = self
             .bytes
@@ -299,6 +320,7 @@ impl Reader {
             field: self.field,
             at,
         })?;
+
         let text = Arc::from(text);
         self.bytes.advance(length);
         Ok(Some(text))
@@ -311,7 +333,7 @@ impl Reader {
 
     /// (COMPACT_)NULLABLE_BYTES and (COMPACT_)RECORDS, as a slice of the message.
     pub fn nullable_bytes(&mut self, compact: bool) -> Result<Option<Bytes>, DecodeError> {
-        match self.length(compact, true)? {
+        match self.length(LengthFormat::of_bytes_or_array(compact))? {
             None => Ok(None),
             Some(length) => self.take(length).map(Some),
         }
@@ -332,9 +354,10 @@ impl Reader {
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let at = self.position();
         let field = self.field;
-        let Some(count) = self.length(compact, true)? else {
+        let Some(count) = self.length(LengthFormat::of_bytes_or_array(compact))? else {
             return Ok(None);
         };
+
         if count > self.left() / min_bytes.max(1) {
             return Err(DecodeError::Count {
                 field,
@@ -343,8 +366,10 @@ impl Reader {
                 left: self.left(),
             });
         }
+
         let mut elements = Vec::with_capacity(count.min(RESERVED_ELEMENTS));
         for _ in 0..count {
+            // The element before this one has named its own fields.
             self.field = field;
             elements.push(element(self)?);
         }
@@ -379,15 +404,17 @@ impl Reader {
         let tag = self.uvarint()?;
         let size = self.uvarint()?;
         let size = usize::try_from(size).map_err(|_| self.truncated(usize::MAX))?;
+
         let mut value = Self::new(self.take(size)?);
         value.field = self.field;
         Ok((tag, value))
     }
 
-    /// Reads over a whole tag section.
+    /// Skips a whole tag section.
     pub fn skip_tagged(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.uvarint()? {
-            self.tagged()?.1.skip();
+            let (_tag, value) = self.tagged()?;
+            value.skip();
         }
         Ok(())
     }
@@ -400,11 +427,16 @@ impl Reader {
 /// byte fields stay the slices that they are, so that record bytes are never copied.
 #[derive(Debug, Default)]
 pub struct Writer {
+    /// The first segment, once a long slice has ended it.
     head: Option<BytesMut>,
-    shared: Vec<Bytes>,
+    /// The finished segments behind `head`.
+    middle: Vec<Bytes>,
+    /// The segment that takes the next value.
     tail: BytesMut,
-    done_bytes: usize,
-    fault: Option<EncodeError>,
+    /// The bytes in `head` and `middle`.
+    finished_bytes: usize,
+    /// The first value that did not fit the format.
+    error: Option<EncodeError>,
 }
 
 impl Writer {
@@ -415,7 +447,7 @@ impl Writer {
 
     /// Bytes written so far.
     pub fn len(&self) -> usize {
-        self.done_bytes.saturating_add(self.tail.len())
+        self.finished_bytes.saturating_add(self.tail.len())
     }
 
     /// True if nothing was written.
@@ -426,18 +458,17 @@ impl Writer {
     /// The segments in order, or the first value that did not fit the format. The first segment is
     /// writable, so that a frame's length can be filled in.
     pub fn finish(mut self) -> Result<(BytesMut, Vec<Bytes>), EncodeError> {
-        if let Some(error) = self.fault {
+        if let Some(error) = self.error {
             return Err(error);
         }
-        match self.head {
-            None => Ok((self.tail, self.shared)),
-            Some(head) => {
-                if !self.tail.is_empty() {
-                    self.shared.push(self.tail.freeze());
-                }
-                Ok((head, self.shared))
-            }
+        let Some(head) = self.head else {
+            return Ok((self.tail, self.middle));
+        };
+
+        if !self.tail.is_empty() {
+            self.middle.push(self.tail.freeze());
         }
+        Ok((head, self.middle))
     }
 
     /// Everything as one piece (copies if there are several segments).
@@ -500,29 +531,40 @@ impl Writer {
         self.put_uvarint(((value << 1) ^ (value >> 31)).cast_unsigned());
     }
 
-    fn put_length(&mut self, length: Option<usize>, compact: bool, wide: bool, what: &'static str) {
-        let number = length.map_or(Some(-1), |length| i64::try_from(length).ok());
-        let fits = number.is_some_and(|number| {
-            if compact {
-                u32::try_from(number + 1).map(|plus_one| self.put_uvarint(plus_one))
-            } else if wide {
-                i32::try_from(number).map(|number| self.put_i32(number))
-            } else {
-                i16::try_from(number).map(|number| self.put_i16(number))
-            }
-            .is_ok()
-        });
-        if !fits && self.fault.is_none() {
-            self.fault = Some(EncodeError::TooLong {
-                what,
-                length: length.unwrap_or_default(),
-            });
+    /// Keeps the first error for [`Self::finish`].
+    fn fail(&mut self, error: EncodeError) {
+        self.error.get_or_insert(error);
+    }
+
+    /// Writes a length or a count; `None` is null. `what` names the value in the error.
+    fn put_length(&mut self, length: Option<usize>, format: LengthFormat, what: &'static str) {
+        if self.try_put_length(length, format).is_err() {
+            let length = length.unwrap_or_default();
+            self.fail(EncodeError::TooLong { what, length });
         }
+    }
+
+    fn try_put_length(
+        &mut self,
+        length: Option<usize>,
+        format: LengthFormat,
+    ) -> Result<(), TryFromIntError> {
+        let number = length.map_or(Ok(-1), i64::try_from)?;
+        match format {
+            LengthFormat::Compact => self.put_uvarint(u32::try_from(number + 1)?),
+            LengthFormat::Int16 => self.put_i16(i16::try_from(number)?),
+            LengthFormat::Int32 => self.put_i32(i32::try_from(number)?),
+        }
+        Ok(())
     }
 
     /// (COMPACT_)NULLABLE_STRING.
     pub fn put_nullable_string(&mut self, compact: bool, value: Option<&str>) {
-        self.put_length(value.map(str::len), compact, false, "string");
+        self.put_length(
+            value.map(str::len),
+            LengthFormat::of_string(compact),
+            "string",
+        );
         self.tail.put_slice(value.unwrap_or_default().as_bytes());
     }
 
@@ -530,28 +572,35 @@ impl Writer {
     /// `None` is null.
     pub fn put_nullable_bytes(&mut self, compact: bool, slices: Option<&[Bytes]>) {
         let length = slices.map(|slices| slices.iter().map(Bytes::len).sum());
-        self.put_length(length, compact, true, "bytes field");
+        self.put_length(
+            length,
+            LengthFormat::of_bytes_or_array(compact),
+            "bytes field",
+        );
         for slice in slices.unwrap_or_default() {
-            self.put_shared(slice);
+            self.put_slice(slice);
         }
     }
 
-    fn put_shared(&mut self, slice: &Bytes) {
+    /// Copies a short slice, and makes a long one a segment of its own.
+    fn put_slice(&mut self, slice: &Bytes) {
         if slice.len() < COPIED_BELOW_BYTES {
             self.tail.put_slice(slice);
             return;
         }
-        let framing = self.tail.split();
-        self.done_bytes = self
-            .done_bytes
-            .saturating_add(framing.len())
+
+        let in_front = self.tail.split();
+        self.finished_bytes = self
+            .finished_bytes
+            .saturating_add(in_front.len())
             .saturating_add(slice.len());
+
         if self.head.is_none() {
-            self.head = Some(framing);
-        } else if !framing.is_empty() {
-            self.shared.push(framing.freeze());
+            self.head = Some(in_front);
+        } else if !in_front.is_empty() {
+            self.middle.push(in_front.freeze());
         }
-        self.shared.push(slice.clone());
+        self.middle.push(slice.clone());
     }
 
     /// (COMPACT_)ARRAY; `None` is null.
@@ -561,7 +610,8 @@ impl Writer {
         elements: Option<&[T]>,
         mut element: impl FnMut(&mut Self, &T),
     ) {
-        self.put_length(elements.map(<[T]>::len), compact, true, "array");
+        let count = elements.map(<[T]>::len);
+        self.put_length(count, LengthFormat::of_bytes_or_array(compact), "array");
         for value in elements.unwrap_or_default() {
             element(self, value);
         }
@@ -570,8 +620,7 @@ impl Writer {
     /// Writes with the encoder of the crate kafka-protocol.
     pub fn put_with<E: ToString>(&mut self, put: impl FnOnce(&mut BytesMut) -> Result<(), E>) {
         if let Err(error) = put(&mut self.tail) {
-            let fault = || EncodeError::Other(error.to_string().into());
-            self.fault.get_or_insert_with(fault);
+            self.fail(EncodeError::Other(error.to_string().into()));
         }
     }
 
@@ -586,13 +635,11 @@ impl Writer {
                     self.put_uvarint(size);
                     self.tail.put_slice(&bytes);
                 }
-                (Err(error), _) => self.fault = self.fault.take().or(Some(error)),
-                (Ok(_), Err(_)) => {
-                    self.fault = self.fault.take().or(Some(EncodeError::TooLong {
-                        what: "tagged field",
-                        length,
-                    }));
-                }
+                (Err(error), _) => self.fail(error),
+                (Ok(_), Err(_)) => self.fail(EncodeError::TooLong {
+                    what: "tagged field",
+                    length,
+                }),
             }
         }
     }

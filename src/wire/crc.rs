@@ -52,6 +52,7 @@ fn power_of(bytes: usize) -> u32 {
     let mut left = bytes;
     let mut power = ONE;
     // Powers repeat after 2^32 - 1.
+    // A byte has 2^3 bits, so the lowest bit of `bytes` stands for the power at index 3.
     for factor in POWERS.iter().cycle().skip(3) {
         if left == 0 {
             break;

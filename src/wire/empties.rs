@@ -12,17 +12,22 @@ use super::records::Record;
 
 /// The maximum number of records in one batch. Such a batch has 84 KB with zstd, 892 KB without
 /// (measured).
-const RECORDS: i64 = 100_000;
+const MAX_RECORDS: i64 = 100_000;
+
+/// The number of encoded batches that are kept. The last batch of each prefix has a length of its
+/// own, so the cache would otherwise grow with each partition.
+const CACHED_BATCHES: usize = 4;
 
 /// Batches of empty records, encoded once per number of records.
 #[derive(Debug, Default)]
 pub struct Empties {
+    /// By the number of records.
     encoded: BTreeMap<i32, RawBatch>,
 }
 
 impl Empties {
-    /// A batch from `base_offset` on, up to `end_offset` at most. It has at most `batch_bytes` if
-    /// that is possible at all. Its records have `timestamp`.
+    /// A batch from `base_offset` on, up to `end_offset` at most. It has at most `batch_bytes`,
+    /// unless a single record needs more. Its records have `timestamp`.
     ///
     /// # Errors
     /// If a codec fails.
@@ -33,32 +38,33 @@ impl Empties {
         batch_bytes: usize,
         timestamp: i64,
     ) -> Result<RawBatch, EncodeError> {
-        let wanted = end_offset.saturating_sub(base_offset).clamp(1, RECORDS);
-        let mut count = i32::try_from(wanted).unwrap_or(1);
-        loop {
-            let batch = self.of(count)?;
-            if batch.header.size_bytes > batch_bytes && count > 1 {
-                count /= 2;
-                continue;
-            }
-            // Only the header has the base offset and the times, because records are relative to
-            // both.
-            return Ok(RawBatch {
-                header: BatchHeader {
-                    base_offset,
-                    base_timestamp: timestamp,
-                    max_timestamp: timestamp,
-                    ..batch.header
-                },
-                bytes: batch.bytes,
-            });
+        let offsets = end_offset.saturating_sub(base_offset).clamp(1, MAX_RECORDS);
+        let mut count = i32::try_from(offsets).unwrap_or(1);
+
+        let mut batch = self.with_record_count(count)?;
+        while batch.header.size_bytes > batch_bytes && count > 1 {
+            count /= 2;
+            batch = self.with_record_count(count)?;
         }
+
+        // Only the header has the base offset and the times, because records are relative to both.
+        Ok(RawBatch {
+            header: BatchHeader {
+                base_offset,
+                base_timestamp: timestamp,
+                max_timestamp: timestamp,
+                ..batch.header
+            },
+            bytes: batch.bytes,
+        })
     }
 
-    fn of(&mut self, count: i32) -> Result<RawBatch, EncodeError> {
+    /// A batch with the base offset 0 and the time 0, from the cache if it is there.
+    fn with_record_count(&mut self, count: i32) -> Result<RawBatch, EncodeError> {
         if let Some(batch) = self.encoded.get(&count) {
             return Ok(batch.clone());
         }
+
         // The key is empty, not null, because a compacted topic refuses records without a key.
         let record = |offset| Record {
             offset,
@@ -69,8 +75,8 @@ impl Empties {
         };
         let records: Vec<_> = (0..i64::from(count)).map(record).collect();
         let batch = encode_raw_batch(&records, 0, &BatchOptions::plain(Codec::Zstd))?;
-        // The last batch of each prefix has a length of its own, so only a few batches are kept.
-        if self.encoded.len() >= 4 {
+
+        if self.encoded.len() >= CACHED_BATCHES {
             self.encoded.pop_first();
         }
         self.encoded.insert(count, batch.clone());
@@ -78,7 +84,7 @@ impl Empties {
     }
 }
 
-/// True for a record of such a batch. A producer can write an equal one.
+/// True for an empty record as [`Empties`] writes it. A producer can write an equal record.
 pub fn is_empty(record: &Record) -> bool {
     record.key.as_ref().is_some_and(Bytes::is_empty)
         && record.value.is_none()

@@ -10,7 +10,8 @@ use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, P
 use zstd::zstd_safe::CParameter;
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
-use super::records::{Record, XERIAL_MAGIC};
+use super::decompress::XERIAL_MAGIC;
+use super::records::Record;
 
 /// Block size of the Java client's snappy framing (`CompressionType.SNAPPY` of Kafka).
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;

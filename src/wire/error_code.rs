@@ -1,5 +1,5 @@
-//! The error codes of brokers (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and those of
-//! KIP-1279 that are free there. Must not decide how to react to an error; `domain` does.
+//! The error codes of brokers (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and the codes
+//! that KIP-1279 adds. Must not decide how to react to an error; `domain` does.
 
 use std::fmt;
 

@@ -12,19 +12,20 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
+use super::decompress::decompress;
 use super::empties::is_empty;
 use super::encode::{codec_bits, put_varint};
 use super::join::{put_records, varint_bytes};
-use super::records::{Record, Records, decompress};
+use super::records::{Record, Records};
 
 /// The maximum number of offsets in one batch.
-const OFFSETS: usize = 200_000;
+const MAX_OFFSETS: usize = 200_000;
 
 /// The maximum size of the source's records in one batch, before compression.
-const RECORD_BYTES: usize = 512 * 1024;
+const MAX_RECORD_BYTES: usize = 512 * 1024;
 
 /// The memory of [`fill`]: fillers and records, before and after compression.
-pub const WORK_BYTES: usize = 12 * OFFSETS + 2 * RECORD_BYTES;
+pub const WORK_BYTES: usize = 12 * MAX_OFFSETS + 2 * MAX_RECORD_BYTES;
 
 /// The time of fillers and empty records. A broker looks up a time only in the first segment that
 /// has a later time, also below the start of the log. And it rolls a segment only for a batch that
@@ -35,10 +36,10 @@ pub const FILLER_TIME: i64 = 0;
 /// client has.
 const GZIP_LEVEL: Compression = Compression::new(2);
 
-/// A filler in front of its offset: no attributes, and the base timestamp of the batch.
+/// The bytes of a filler in front of its offset delta: no attributes, and a timestamp delta of 0.
 const FILLER_HEAD: [u8; 2] = [0, 0];
 
-/// A filler behind its offset: a null key, a null value, no headers.
+/// The bytes of a filler behind its offset delta: a null key, a null value, no headers.
 const FILLER_TAIL: [u8; 3] = [1, 1, 0];
 
 /// True for a filler. A compacted topic refuses such a record from a producer.
@@ -95,14 +96,15 @@ pub struct Filled {
 pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
-    let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
+    let mut offsets = i64::try_from(MAX_OFFSETS.min(options.batch_bytes / 3)).ok()?;
 
     let parts = match parts {
         [Part::Batch(_), Part::Hole { end_offset, .. }] => {
             let is_short = end_offset.saturating_sub(options.first_offset) <= offsets;
-            return is_short
-                .then(|| encode(parts, options, *end_offset, Codec::None))?
-                .filter(fits);
+            if !is_short {
+                return None;
+            }
+            return encode(parts, options, *end_offset, Codec::None).filter(fits);
         }
         [front @ .., Part::Batch(_), Part::Hole { .. }] => front,
         parts => parts,
@@ -123,18 +125,18 @@ pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
 fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -> Option<Filled> {
     let mut content = Content::empty(options.first_offset, codec);
     let mut up_to_last_record = None;
-    let mut room_bytes = RECORD_BYTES.min(options.batch_bytes / 2);
+    let mut room_bytes = MAX_RECORD_BYTES.min(options.batch_bytes / 2);
     let mut plain = Vec::new();
 
     for part in parts {
-        let next = options
+        let next_offset = options
             .first_offset
             .checked_add(content.header.record_count.into())?;
         match *part {
             Part::Hole {
                 end_offset: hole_end,
                 epoch,
-            } if next < hole_end.min(end_offset) => {
+            } if next_offset < hole_end.min(end_offset) => {
                 let end = hole_end.min(end_offset);
                 let first_delta = i64::from(content.header.record_count);
                 put_fillers(
@@ -142,11 +144,12 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
                     first_delta..end.checked_sub(options.first_offset)?,
                 );
 
-                content.fillers = content.fillers.saturating_add(end.abs_diff(next));
+                content.fillers = content.fillers.saturating_add(end.abs_diff(next_offset));
                 content.extend_to(end, FILLER_TIME, epoch)?;
             }
             Part::Batch(ref batch)
-                if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>
+                if batch.header.base_offset == next_offset
+                    && batch.header.end_offset() <= end_offset =>
             {
                 let before = plain.len();
                 if put_batch(&mut plain, batch, &content.header, room_bytes).is_none() {
@@ -175,6 +178,7 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
         content = shorter;
         plain.truncate(plain_bytes);
     }
+    // Without a filler, a single batch is better sent as it is.
     if content.fillers == 0 && content.batches < 2 {
         return None;
     }

@@ -43,7 +43,8 @@ impl SegmentedFrame {
         self.segments.extend(other.segments);
     }
 
-    fn of(mut head: bytes::BytesMut, rest: Vec<Bytes>) -> Result<Self, EncodeError> {
+    /// Takes the segments of a [`Writer`], and fills in the length at the start of `head`.
+    fn with_length(mut head: bytes::BytesMut, rest: Vec<Bytes>) -> Result<Self, EncodeError> {
         let length = rest
             .iter()
             .map(Bytes::len)
@@ -53,9 +54,10 @@ impl SegmentedFrame {
             what: "frame",
             length,
         };
-        let body = i32::try_from(length.saturating_sub(LENGTH_BYTES)).map_err(|_| too_long)?;
+        let body_bytes =
+            i32::try_from(length.saturating_sub(LENGTH_BYTES)).map_err(|_| too_long)?;
         if let Some(prefix) = head.get_mut(..LENGTH_BYTES) {
-            prefix.copy_from_slice(&body.to_be_bytes());
+            prefix.copy_from_slice(&body_bytes.to_be_bytes());
         }
 
         let segments = std::iter::once(head.freeze()).chain(rest).collect();
@@ -112,10 +114,10 @@ impl RequestFrame {
         client_id: &str,
     ) -> Result<Self, EncodeError> {
         let mut w = Writer::new();
-        w.put_i32(0);
+        w.put_i32(0); // the length, which `number` fills in
         w.put_i16(R::API_KEY);
         w.put_i16(version);
-        w.put_i32(0);
+        w.put_i32(0); // the correlation id, which `number` fills in
         // The client id keeps its classic length also in header version 2.
         w.put_nullable_string(false, Some(client_id));
         if R::flexible(version) {
@@ -132,7 +134,7 @@ impl RequestFrame {
         if let Some(place) = self.head.get_mut(CORRELATION_AT) {
             place.copy_from_slice(&correlation_id.to_be_bytes());
         }
-        SegmentedFrame::of(self.head, self.rest)
+        SegmentedFrame::with_length(self.head, self.rest)
     }
 }
 
@@ -176,14 +178,14 @@ fn response_header_is_flexible<R: Request>(version: i16) -> bool {
     R::API_KEY != API_VERSIONS && R::flexible(version)
 }
 
-/// The response to a request `R` of `version`: frame for a listener or a fake broker.
+/// The frame of the response to a request `R` of `version`, for a listener or a fake broker.
 pub fn encode_response<R: Request>(
     response: &R::Response,
     version: i16,
     correlation_id: i32,
 ) -> Result<SegmentedFrame, EncodeError> {
     let mut w = Writer::new();
-    w.put_i32(0);
+    w.put_i32(0); // the length, which `with_length` fills in
     w.put_i32(correlation_id);
     if response_header_is_flexible::<R>(version) {
         w.put_tagged(Vec::new());
@@ -191,7 +193,7 @@ pub fn encode_response<R: Request>(
 
     response.encode_body(version, &mut w);
     let (head, rest) = w.finish()?;
-    SegmentedFrame::of(head, rest)
+    SegmentedFrame::with_length(head, rest)
 }
 
 /// The correlation id of a response frame (without its length).
@@ -292,7 +294,7 @@ mod tests {
 
     #[test]
     fn a_frame_is_advanced_over_its_segments_in_any_step() {
-        let frame = SegmentedFrame::of(
+        let frame = SegmentedFrame::with_length(
             bytes::BytesMut::from(&b"\0\0\0\0ab"[..]),
             vec![Bytes::from_static(b"cde"), Bytes::from_static(b"f")],
         );

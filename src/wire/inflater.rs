@@ -1,13 +1,13 @@
 //! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes,
 //! setting up a streaming decoder costs more than decoding. Must not accept a payload that Kafka
-//! finds damaged: lz4 and zstd have the C libraries of its Java client.
+//! finds damaged, so lz4 and zstd use the same C libraries as Kafka's Java client.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::Codec;
 use zstd::zstd_safe::DCtx;
 
+use super::decompress::decompress;
 use super::encode::{LZ4_BLOCK_BYTES, LZ4_END, LZ4_HEADER};
-use super::records::decompress;
 
 /// The buffer takes any single lz4 block of Kafka's clients.
 const BUFFER_BYTES: usize = LZ4_BLOCK_BYTES;
@@ -18,7 +18,7 @@ pub(super) struct Inflater {
     buffer: Vec<u8>,
     zstd: Option<DCtx<'static>>,
     /// The records of the last batch that did not go through the buffer.
-    other: Bytes,
+    unbuffered: Bytes,
 }
 
 impl Inflater {
@@ -36,11 +36,12 @@ impl Inflater {
             return self.buffer.get(..size_bytes);
         }
 
-        self.other = decompress(payload, codec, max_bytes).ok()?;
-        Some(self.other.as_ref())
+        self.unbuffered = decompress(payload, codec, max_bytes).ok()?;
+        Some(self.unbuffered.as_ref())
     }
 
-    /// Returns the size of the records. `None` for every payload that is not small and common.
+    /// Decompresses into the buffer, and returns the size of the records. `None` unless the payload
+    /// is zstd or a single lz4 block, is valid, and fits.
     fn fill_buffer(&mut self, payload: &[u8], codec: Codec) -> Option<usize> {
         match codec {
             Codec::Lz4 => {

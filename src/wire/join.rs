@@ -2,8 +2,8 @@
 //! destination's broker the same work however small it is. Must not change keys, values, headers,
 //! times or the codec.
 //!
-//! Records name their offsets and times relative to the header of their batch. So the frame of each
-//! record is written again, and the bytes behind it are copied.
+//! Records name their offsets and times relative to the header of their batch. So the start of each
+//! record (length, attributes and both deltas) is written again, and the rest is copied.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
@@ -81,7 +81,7 @@ pub fn join<'a>(
 fn estimated_bytes(run: &[&RawBatch], codec: Codec, limit_bytes: usize) -> usize {
     let stored_bytes: usize = run.iter().map(|batch| batch.header.size_bytes).sum();
     if codec == Codec::None {
-        // A frame can grow by a few bytes.
+        // The deltas of a record can grow by a few bytes.
         return stored_bytes.saturating_add(stored_bytes / 32);
     }
 
@@ -111,7 +111,7 @@ fn joinable_run<'a>(
     run
 }
 
-/// Appends the records of `batch`, with new frames, to the records that `joined` describes. `None`
+/// Appends the records of `batch`, with new deltas, to the records that `joined` describes. `None`
 /// if they do not follow the format.
 pub(super) fn put_records(
     out: &mut Vec<u8>,
@@ -137,8 +137,8 @@ pub(super) fn put_records(
         }
 
         let offset_delta = i64::from(joined.record_count.checked_add(index)?);
-        let frame_bytes = 1 + varint_bytes(timestamp_delta) + varint_bytes(offset_delta);
-        put_varint(out, i64::try_from(frame_bytes + body.len()).ok()?);
+        let start_bytes = 1 + varint_bytes(timestamp_delta) + varint_bytes(offset_delta);
+        put_varint(out, i64::try_from(start_bytes + body.len()).ok()?);
         out.push(attributes);
         put_varint(out, timestamp_delta);
         put_varint(out, offset_delta);

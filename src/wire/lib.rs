@@ -7,6 +7,7 @@ pub mod bounded;
 mod commands_record;
 pub mod consumer_protocol;
 mod crc;
+mod decompress;
 pub mod empties;
 pub mod encode;
 pub mod epochs_record;

@@ -61,6 +61,7 @@ pub fn recode(
 ) -> Result<Vec<Piece>, RecodeError> {
     let mut pieces = Vec::new();
     let mut next_offset = from.max(batch.header.base_offset);
+    // The records since the last hole, which become one batch.
     let mut run: Vec<Record> = Vec::new();
 
     for record in Records::new(batch, limits.decompressed_bytes)? {

@@ -2,21 +2,17 @@
 //! Must not trust a number in the data: decompression is bounded by the caller's limit, counts and
 //! lengths by the bytes that are there.
 //!
-//! Layout: `DefaultRecord` of Kafka. Compression framings: `Compression*` classes of Kafka, and
-//! what other clients write.
+//! Layout: `DefaultRecord` of Kafka.
 
-use std::io::{self, Read};
+use std::io;
 
 use bytes::{Buf, Bytes};
 use thiserror::Error;
 use truemirror_domain::types::{BatchHeader, Codec};
 
 use super::batch::{RawBatch, SMALLEST_RECORD_BYTES};
+use super::decompress::{DecompressError, decompress};
 
-/// First bytes of the Java client's snappy framing.
-pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// No snappy element gives more bytes for its own (64 for 3), so a block that claims more is lying.
-const SNAPPY_MAX_RATIO: usize = 22;
 /// `ControlRecordType.ABORT`.
 const ABORT: i16 = 0;
 /// A header has two length bytes at least.
@@ -133,9 +129,12 @@ pub enum RecordErrorKind {
 pub struct Records {
     header: BatchHeader,
     rest: Bytes,
+    /// The number of records that were returned.
     read: usize,
     count: usize,
+    /// The lowest offset delta that the next record may have.
     lowest_delta: i32,
+    /// The caller's limit in bytes, which also bounds the headers of one record.
     limit: usize,
     failed: bool,
 }
@@ -159,12 +158,12 @@ impl Records {
             payload
         } else {
             decompress(payload, codec, max_bytes).map_err(|error| match error {
-                InflateError::TooLarge => RecordsError::TooLarge {
+                DecompressError::TooLarge => RecordsError::TooLarge {
                     base_offset,
                     size_bytes: header.size_bytes,
                     limit: max_bytes,
                 },
-                InflateError::Io(source) => RecordsError::Decompress {
+                DecompressError::Io(source) => RecordsError::Decompress {
                     base_offset,
                     codec,
                     source,
@@ -206,13 +205,13 @@ impl Records {
             return Err(self.malformed(RecordErrorKind::CutOff));
         }
 
-        match self.record() {
+        match self.take_record() {
             Ok(record) => {
                 self.read = self.read.saturating_add(1);
                 Ok(Some(record))
             }
-            Err(RecordStop::Fault(error)) => Err(self.malformed(error)),
-            Err(RecordStop::TooManyHeaders) => Err(RecordsError::TooLarge {
+            Err(RecordFailure::Malformed(error)) => Err(self.malformed(error)),
+            Err(RecordFailure::TooManyHeaders) => Err(RecordsError::TooLarge {
                 base_offset: self.header.base_offset,
                 size_bytes: self.header.size_bytes,
                 limit: self.limit,
@@ -220,7 +219,7 @@ impl Records {
         }
     }
 
-    fn record(&mut self) -> Result<Record, RecordStop> {
+    fn take_record(&mut self) -> Result<Record, RecordFailure> {
         let mut body = take_bytes(&mut self.rest)?.ok_or(RecordErrorKind::Length { length: -1 })?;
         let body = &mut body;
         let _attributes = body.try_get_i8().map_err(|_| RecordErrorKind::CutOff)?;
@@ -273,20 +272,21 @@ impl Iterator for Records {
 
 impl std::iter::FusedIterator for Records {}
 
-enum RecordStop {
-    Fault(RecordErrorKind),
+/// Why one record cannot be read.
+enum RecordFailure {
+    Malformed(RecordErrorKind),
     TooManyHeaders,
 }
 
-impl From<RecordErrorKind> for RecordStop {
+impl From<RecordErrorKind> for RecordFailure {
     fn from(error: RecordErrorKind) -> Self {
-        Self::Fault(error)
+        Self::Malformed(error)
     }
 }
 
 /// A header list costs far more memory than its bytes, so it is charged against the limit before it
 /// grows.
-fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordStop> {
+fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordFailure> {
     let count = take_varint(body)?;
     let impossible = RecordErrorKind::HeaderCount { count };
     let header_count = usize::try_from(count).map_err(|_| impossible)?;
@@ -294,7 +294,7 @@ fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordSto
         return Err(impossible.into());
     }
     if header_count.saturating_mul(size_of::<Header>()) > limit {
-        return Err(RecordStop::TooManyHeaders);
+        return Err(RecordFailure::TooManyHeaders);
     }
 
     let mut headers = Vec::with_capacity(header_count);
@@ -312,6 +312,7 @@ fn take_bytes(from: &mut Bytes) -> Result<Option<Bytes>, RecordErrorKind> {
     if length == -1 {
         return Ok(None);
     }
+
     let bytes = usize::try_from(length).map_err(|_| RecordErrorKind::Length { length })?;
     if bytes > from.len() {
         return Err(RecordErrorKind::CutOff);
@@ -337,6 +338,7 @@ fn take_unsigned(from: &mut impl Buf, max_bytes: u32) -> Result<u64, RecordError
         let byte = from.try_get_u8().map_err(|_| RecordErrorKind::CutOff)?;
         let shift = place * 7;
         let part = u64::from(byte & 0x7f);
+
         let placed = part << shift;
         if placed >> shift != part {
             return Err(RecordErrorKind::Varint);
@@ -358,130 +360,14 @@ pub fn is_abort_marker(batch: &RawBatch, max_bytes: usize) -> Result<bool, Recor
     if !batch.header.has(BatchHeader::CONTROL) {
         return Ok(false);
     }
+
     let first = Records::new(batch, max_bytes)?.next().transpose()?;
     let Some(mut key) = first.and_then(|record| record.key) else {
         return Ok(false);
     };
+
     let _version = key.try_get_i16();
     Ok(key.try_get_i16().is_ok_and(|kind| kind == ABORT))
-}
-
-/// Why bytes cannot be decompressed.
-#[derive(Debug)]
-pub(super) enum InflateError {
-    TooLarge,
-    Io(io::Error),
-}
-
-impl From<io::Error> for InflateError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-/// Decompresses the records of a batch into at most `max_bytes`.
-pub(super) fn decompress(
-    payload: Bytes,
-    codec: Codec,
-    max_bytes: usize,
-) -> Result<Bytes, InflateError> {
-    let mut out = Vec::new();
-    match codec {
-        // A slice of what the caller holds already: nothing to bound.
-        Codec::None => return Ok(payload),
-        // All members of a gzip file, not only the first: some producers flush by starting a new
-        // one.
-        Codec::Gzip => {
-            let decoder = flate2::bufread::MultiGzDecoder::new(payload.as_ref());
-            drain(decoder, &mut out, max_bytes)?;
-        }
-        Codec::Snappy => decompress_snappy(&payload, &mut out, max_bytes)?,
-        Codec::Lz4 => {
-            let mut rest = payload.as_ref();
-            while !rest.is_empty() {
-                // A decoder per frame: it reports an end at the end of each.
-                let decoder = lz4_flex::frame::FrameDecoder::new(&mut rest);
-                drain(decoder, &mut out, max_bytes)?;
-            }
-        }
-        // The decoder goes on with the next frame by itself.
-        Codec::Zstd => {
-            let decoder = zstd::stream::read::Decoder::with_buffer(payload.as_ref())?;
-            drain(decoder, &mut out, max_bytes)?;
-        }
-    }
-    Ok(Bytes::from(out))
-}
-
-/// Reads all of `from`, as long as `out` stays within `max_bytes`.
-fn drain(from: impl Read, out: &mut Vec<u8>, max_bytes: usize) -> Result<(), InflateError> {
-    let room = max_bytes.saturating_sub(out.len());
-    let one_more = u64::try_from(room).unwrap_or(u64::MAX).saturating_add(1);
-    from.take(one_more).read_to_end(out)?;
-    if out.len() > max_bytes {
-        Err(InflateError::TooLarge)
-    } else {
-        Ok(())
-    }
-}
-
-/// One raw block (librdkafka and others), or the Java client's framing: magic, version, oldest
-/// compatible version, then blocks with their lengths; streams may follow each other, each with its
-/// own magic and versions.
-fn decompress_snappy(
-    payload: &[u8],
-    out: &mut Vec<u8>,
-    max_bytes: usize,
-) -> Result<(), InflateError> {
-    if !payload.starts_with(&XERIAL_MAGIC) {
-        return snappy_block(payload, out, max_bytes);
-    }
-
-    let cut_off = || io::Error::new(io::ErrorKind::UnexpectedEof, "snappy framing cut off");
-    let mut rest = payload;
-    while !rest.is_empty() {
-        if let Some(mut versions) = rest.strip_prefix(&XERIAL_MAGIC) {
-            // `SnappyInputStream` reads any version from 1 on.
-            let version = versions.try_get_i32().map_err(|_| cut_off())?;
-            let _compatible = versions.try_get_i32().map_err(|_| cut_off())?;
-            if version < 1 {
-                let message = format!("unknown version {version} of the snappy framing");
-                return Err(io::Error::other(message).into());
-            }
-            rest = versions;
-            continue;
-        }
-
-        let length = rest.try_get_i32().map_err(|_| cut_off())?;
-        let length = usize::try_from(length)
-            .map_err(|_| io::Error::other("negative length of a snappy block"))?;
-        let (block, behind) = rest.split_at_checked(length).ok_or_else(cut_off)?;
-        snappy_block(block, out, max_bytes)?;
-        rest = behind;
-    }
-    Ok(())
-}
-
-fn snappy_block(block: &[u8], out: &mut Vec<u8>, max_bytes: usize) -> Result<(), InflateError> {
-    let claimed = snap::raw::decompress_len(block).map_err(io::Error::from)?;
-    if claimed > block.len().saturating_mul(SNAPPY_MAX_RATIO) {
-        return Err(io::Error::other(format!(
-            "snappy block claims {claimed} bytes for its {}",
-            block.len()
-        ))
-        .into());
-    }
-    let start = out.len();
-    let end = start.saturating_add(claimed);
-    if end > max_bytes {
-        return Err(InflateError::TooLarge);
-    }
-    out.resize(end, 0);
-    let written = snap::raw::Decoder::new()
-        .decompress(block, out.get_mut(start..).unwrap_or_default())
-        .map_err(io::Error::from)?;
-    out.truncate(start.saturating_add(written));
-    Ok(())
 }
 
 #[cfg(test)]
@@ -494,6 +380,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::batch::{Batches, HEADER_BYTES, write_header};
+    use crate::decompress::XERIAL_MAGIC;
     use crate::encode::{BatchOptions, encode_batch};
 
     const LIMIT: usize = 1 << 20;

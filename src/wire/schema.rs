@@ -68,6 +68,7 @@ pub trait Message: Field + Send + Sync + 'static {
                 max: *Self::VERSIONS.end(),
             });
         }
+
         let message = Self::decode(Self::layout(version), r)?;
         r.finish()?;
         Ok(message)
@@ -277,8 +278,8 @@ impl<T: Field> Field for Option<Vec<T>> {
     }
 }
 
-/// Records of one partition as they came: a slice of the frame they were in. Null and empty are
-/// different on the wire and both mean "no data" (some brokers send the one, some the other).
+/// The records of one partition, as a slice of the frame that brought them. Null and empty differ
+/// on the wire, but both mean "no data": brokers send either.
 impl Field for Option<Bytes> {
     fn encode(&self, layout: Layout, w: &mut Writer) {
         w.put_nullable_bytes(layout.flexible, self.as_ref().map(std::slice::from_ref));
@@ -294,7 +295,7 @@ impl Field for Option<Bytes> {
     }
 }
 
-/// Bytes that are never null: what a member of a group says, and is told.
+/// Bytes that are never null, such as the subscription and the assignment of a group member.
 impl Field for Bytes {
     fn encode(&self, layout: Layout, w: &mut Writer) {
         w.put_nullable_bytes(layout.flexible, Some(std::slice::from_ref(self)));
@@ -362,7 +363,7 @@ macro_rules! default_of {
 
 /// Declares a struct of the protocol: every field with the versions that have it, in wire order,
 /// and a default where Kafka's schema has one that is not zero, empty or null. Fields of the
-/// `tagged` part are written only if they differ from their default; unknown tags are read over.
+/// `tagged` part are written only if they differ from their default; unknown tags are skipped.
 macro_rules! wire_struct {
     (
         $(#[$meta:meta])*
@@ -370,7 +371,10 @@ macro_rules! wire_struct {
             $( $(#[$fmeta:meta])* $field:ident: $ty:ty [$($range:tt)+] $(= $default:expr)?, )*
         }
         $(tagged {
-            $( $(#[$tmeta:meta])* $tag:literal => $tfield:ident: $tty:ty [$($trange:tt)+] $(= $tdefault:expr)?, )+
+            $(
+                $(#[$tmeta:meta])*
+                $tag:literal => $tfield:ident: $tty:ty [$($trange:tt)+] $(= $tdefault:expr)?,
+            )+
         })?
     ) => {
         $(#[$meta])*
@@ -404,7 +408,8 @@ macro_rules! wire_struct {
                     $crate::schema::put_tagged(w, [
                         $($( {
                             let default: $tty = $crate::schema::default_of!($($tdefault)?);
-                            (($($trange)+).contains(&layout.version) && self.$tfield != default).then(|| {
+                            let is_in_version = ($($trange)+).contains(&layout.version);
+                            (is_in_version && self.$tfield != default).then(|| {
                                 let mut value = $crate::bounded::Writer::new();
                                 $crate::schema::Field::encode(&self.$tfield, layout, &mut value);
                                 ($tag, value)
@@ -431,7 +436,7 @@ macro_rules! wire_struct {
                         let (tag, value) = r.tagged()?;
                         match tag {
                             $($( $tag if ($($trange)+).contains(&layout.version) => {
-                                $tfield = $crate::schema::whole(layout, value)?;
+                                $tfield = $crate::schema::decode_tagged_value(layout, value)?;
                             } )+)?
                             _ => value.skip(),
                         }
@@ -463,7 +468,8 @@ macro_rules! wire_struct {
 /// The request also needs a statement about its topic names in `topic_names`.
 macro_rules! wire_api {
     (
-        $name:literal key $key:literal, versions $min:literal..=$max:literal, flexible from $flexible:literal:
+        $name:literal key $key:literal, versions $min:literal..=$max:literal,
+        flexible from $flexible:literal:
         $request:ident => $response:ident $($throttled:ident)?
     ) => {
         impl $crate::schema::Message for $request {
@@ -525,7 +531,10 @@ pub(crate) fn put_tagged<const N: usize>(w: &mut Writer, fields: [Option<(u32, W
 }
 
 /// A tagged field's value, which must take all its bytes.
-pub(crate) fn whole<T: Field>(layout: Layout, mut value: Reader) -> Result<T, DecodeError> {
+pub(crate) fn decode_tagged_value<T: Field>(
+    layout: Layout,
+    mut value: Reader,
+) -> Result<T, DecodeError> {
     let decoded = T::decode(layout, &mut value)?;
     value.finish()?;
     Ok(decoded)

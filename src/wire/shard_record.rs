@@ -17,6 +17,7 @@ pub fn encode(record: &ShardRecord) -> Result<(Bytes, Option<Bytes>), EncodeErro
 }
 
 pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<ShardRecord, StateRecordError> {
+    // `state_record` knows the released types. Commands and notes have types that it does not know.
     let (type_id, key) = match (state_record::decode(key, value), key) {
         (Err(StateRecordError::UnknownType(type_id)), Some(key)) => (type_id, key),
         (state, _) => return state.map(ShardRecord::State),

@@ -83,7 +83,8 @@ impl SourceWatchFields {
         }
     }
 
-    pub(super) fn value(&self) -> Option<SourceWatch> {
+    /// `None` if the fields say that there is no watch.
+    pub(super) fn to_watch(&self) -> Option<SourceWatch> {
         let partitions = self.partitions.iter().map(|partition| WatchedPartition {
             end: partition.end,
             records: partition.records,

@@ -241,7 +241,8 @@ impl Elections<'_> {
             let copy = &participant.epochs.copy;
             pending.extend(copy.leader.map(|leader| EpochQuery {
                 partition: partition.clone(),
-                leader: (leader, copy.epoch),
+                leader,
+                current_leader_epoch: copy.epoch,
                 epoch: copy.epoch,
             }));
         }

@@ -83,7 +83,8 @@ async fn repeated_offsets(
         } else {
             consumer_queries.push(EpochQuery {
                 partition: partition.clone(),
-                leader: (leader, epochs.copy.epoch),
+                leader,
+                current_leader_epoch: epochs.copy.epoch,
                 epoch: consumer_epoch,
             });
         }
@@ -107,7 +108,8 @@ fn previous_epoch_queries(survey: &Survey) -> Vec<EpochQuery> {
         {
             queries.push(EpochQuery {
                 partition: partition.clone(),
-                leader: (leader, epoch),
+                leader,
+                current_leader_epoch: epoch,
                 epoch: LeaderEpoch(epoch.0.saturating_sub(1)),
             });
         }

@@ -15,7 +15,7 @@ use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::{
-    AdminError, Refusal, describe_cluster, describe_group, granted, left_out, outcome,
+    AdminError, Refusal, describe_cluster, describe_group, ensure_accepted, left_out, outcome,
 };
 use crate::network::connection::Connection;
 
@@ -106,7 +106,7 @@ async fn describe(
 ) -> Result<BTreeSet<AclRule>, AdminError> {
     let response = connection.call(request, timeout).await?;
     let message = response.error_message.as_ref();
-    granted("DescribeAcls", SUBJECT, response.error_code, message)?;
+    ensure_accepted("DescribeAcls", SUBJECT, response.error_code, message)?;
     Ok(response.resources.into_iter().flat_map(rules).collect())
 }
 
@@ -198,7 +198,7 @@ pub async fn delete_acls(
         && first.error_code == ErrorCode::SECURITY_DISABLED.0
     {
         let message = first.error_message.as_ref();
-        granted("DeleteAcls", SUBJECT, first.error_code, message)?;
+        ensure_accepted("DeleteAcls", SUBJECT, first.error_code, message)?;
     }
 
     let results = response.filter_results.into_iter().map(|result| {

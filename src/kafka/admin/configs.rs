@@ -25,6 +25,17 @@ const TOPIC: i8 = 2;
 /// `ConfigResource.Type.BROKER`.
 const BROKER: i8 = 4;
 
+/// `AlterConfigOp.OpType`.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// Whether the broker makes a change, or only checks that it would.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AlterMode {
+    Apply,
+    ValidateOnly,
+}
+
 /// Where a config value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ConfigSource(pub i8);
@@ -110,6 +121,7 @@ fn default_of(config: &DescribeConfigsResourceResult) -> Option<Arc<str>> {
     Some(ms.to_string().into())
 }
 
+/// Reads the configs of resources of one type. Without `keys`, reads all configs.
 #[truemirror_host::boxed]
 pub async fn describe(
     connection: &Connection,
@@ -206,22 +218,21 @@ pub async fn alter_topic_configs<'t>(
     topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [ConfigChange])>,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
-    alter_configs(connection, TOPIC, topics, false, timeout).await
+    alter_configs(connection, TOPIC, topics, AlterMode::Apply, timeout).await
 }
 
 pub(crate) async fn alter_configs<'r>(
     connection: &Connection,
     resource_type: i8,
     resources: impl IntoIterator<Item = (&'r Arc<str>, &'r [ConfigChange])>,
-    validate_only: bool,
+    mode: AlterMode,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
     let resources = resources.into_iter().map(|(resource, changes)| {
         let configs = changes.iter().map(|(name, value)| {
             AlterableConfig::default()
                 .with_name(text(name))
-                // `AlterConfigOp.OpType`: SET, DELETE.
-                .with_config_operation(if value.is_some() { 0 } else { 1 })
+                .with_config_operation(if value.is_some() { SET } else { DELETE })
                 .with_value(value.as_deref().map(text))
         });
         AlterConfigsResource::default()
@@ -231,7 +242,7 @@ pub(crate) async fn alter_configs<'r>(
     });
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(resources.collect())
-        .with_validate_only(validate_only);
+        .with_validate_only(mode == AlterMode::ValidateOnly);
 
     let response = connection.call(&request, timeout).await?;
     let results = response.responses.into_iter().map(|result| {
@@ -252,7 +263,7 @@ pub async fn incremental_alter_configs(
     changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<(), AdminError> {
-    alter_one(connection, topic, changes, false, timeout).await
+    alter_topic(connection, topic, changes, AlterMode::Apply, timeout).await
 }
 
 /// Checks whether the broker would make these changes. Changes nothing.
@@ -262,19 +273,19 @@ pub async fn validate_topic_configs(
     changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<(), AdminError> {
-    alter_one(connection, topic, changes, true, timeout).await
+    alter_topic(connection, topic, changes, AlterMode::ValidateOnly, timeout).await
 }
 
-async fn alter_one(
+async fn alter_topic(
     connection: &Connection,
     topic: &Arc<str>,
     changes: &[ConfigChange],
-    validate_only: bool,
+    mode: AlterMode,
     timeout: Duration,
 ) -> Result<(), AdminError> {
     const API: &str = "IncrementalAlterConfigs";
     let resources = [(topic, changes)];
-    let mut results = alter_configs(connection, TOPIC, resources, validate_only, timeout).await?;
+    let mut results = alter_configs(connection, TOPIC, resources, mode, timeout).await?;
 
     let response = results.remove(topic).ok_or_else(|| left_out(API, topic))?;
     response.map_err(|refusal| refused(API, topic, refusal))

@@ -1,4 +1,4 @@
-//! The errors of administrative requests, and which refusals pass. Must not send requests.
+//! The errors of administrative requests, and which refusals are retriable. Must not send requests.
 
 use std::sync::Arc;
 
@@ -76,7 +76,8 @@ pub(crate) fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), Refus
     outcome.map_err(|code| Refusal { code, message })
 }
 
-pub(crate) fn granted(
+/// Like [`outcome`], with an error that names the request and its subject.
+pub(crate) fn ensure_accepted(
     api: &'static str,
     subject: &str,
     code: i16,

@@ -18,14 +18,14 @@ use kafka_protocol::messages::{
 };
 use truemirror_wire::api::admin::text;
 
-pub(crate) use self::configs::alter_configs;
+pub(crate) use self::configs::{AlterMode, alter_configs};
 pub use self::configs::{
     ConfigEntry, ConfigSource, Configs, alter_topic_configs, describe, describe_broker_configs,
     describe_configs, describe_some_configs, effective, incremental_alter_configs, to_be_copied,
     topic_configs, validate_topic_configs,
 };
 pub use self::errors::{AdminError, Refusal, passes};
-pub(crate) use self::errors::{granted, left_out, outcome};
+pub(crate) use self::errors::{ensure_accepted, left_out, outcome};
 pub use self::topics::{
     Creatable, NewTopic, creatable_topic, create_partitions, create_topic, create_topics,
     delete_topic,
@@ -46,7 +46,7 @@ pub async fn describe_cluster(
     let response = connection.call(&request, timeout).await?;
 
     let message = response.error_message.as_ref();
-    granted(
+    ensure_accepted(
         "DescribeCluster",
         "the cluster",
         response.error_code,
@@ -74,7 +74,7 @@ pub async fn describe_group(
     let response = results
         .find(|response| response.group_id.as_str() == &**group_id)
         .ok_or_else(|| left_out(API, group_id))?;
-    granted(API, group_id, response.error_code, None)?;
+    ensure_accepted(API, group_id, response.error_code, None)?;
     Ok(response)
 }
 

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::access::quotas::{QuotaChange, QuotaEntity, QuotaValue, Quotas};
 use truemirror_wire::api::admin::text;
 
-use crate::admin::{AdminError, Refusal, granted, outcome};
+use crate::admin::{AdminError, Refusal, ensure_accepted, outcome};
 use crate::network::connection::{Connection, RequestError};
 
 /// Reads all client quotas of a cluster.
@@ -26,7 +26,7 @@ pub async fn describe_quotas(
 ) -> Result<Quotas, AdminError> {
     let request = DescribeClientQuotasRequest::default();
     let response = connection.call(&request, timeout).await?;
-    granted(
+    ensure_accepted(
         "DescribeClientQuotas",
         "the cluster",
         response.error_code,
@@ -103,7 +103,7 @@ pub async fn describe_scram_users(
     // makes the response, and sends nothing.
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()));
     let response = connection.call(&request, timeout).await?;
-    granted(
+    ensure_accepted(
         "DescribeUserScramCredentials",
         "all users",
         response.error_code,

@@ -34,10 +34,10 @@ impl SourceTopic {
         for (key, value) in restored {
             // A value that is not the held one is the owner's: the stop has restored it, or the
             // owner has released the copy by hand.
-            let is_ours = in_force
+            let is_still_held = in_force
                 .get(key)
                 .is_some_and(|current| is_held(key, current));
-            if !is_ours {
+            if !is_still_held {
                 continue;
             }
             let Some(entry) = owned.get_mut(key) else {

@@ -14,7 +14,7 @@ use truemirror_domain::types::TopicId;
 use truemirror_wire::api::admin::text;
 use uuid::Uuid;
 
-use super::errors::{AdminError, Refusal, granted, left_out, outcome};
+use super::errors::{AdminError, Refusal, ensure_accepted, left_out, outcome};
 use crate::network::connection::{Connection, RequestError};
 use crate::offsets::broker_timeout_ms;
 
@@ -125,7 +125,7 @@ async fn create_one(
         .find(|result| result.name.as_str() == &*topic.name)
         .ok_or_else(|| left_out(API, &topic.name))?;
     let message = result.error_message.as_ref();
-    granted(API, &topic.name, result.error_code, message)?;
+    ensure_accepted(API, &topic.name, result.error_code, message)?;
     Ok(result)
 }
 
@@ -151,7 +151,7 @@ pub async fn create_partitions(
         .find(|result| result.name.as_str() == topic)
         .ok_or_else(|| left_out(API, topic))?;
     let message = result.error_message.as_ref();
-    granted(API, topic, result.error_code, message)
+    ensure_accepted(API, topic, result.error_code, message)
 }
 
 /// Deletes the topic with this id. `topic` is its name for errors. A newer topic of the same name
@@ -178,5 +178,5 @@ pub async fn delete_topic(
         .find(|result| result.topic_id == topic_id)
         .ok_or_else(|| left_out(API, topic))?;
     let message = result.error_message.as_ref();
-    granted(API, topic, result.error_code, message)
+    ensure_accepted(API, topic, result.error_code, message)
 }

@@ -63,7 +63,8 @@ pub struct Metadata {
     pub topics: BTreeMap<Arc<str>, TopicMetadata>,
 }
 
-fn broker(id: i32) -> Option<BrokerId> {
+/// Metadata has -1 in place of a missing leader or controller.
+fn broker_if_any(id: i32) -> Option<BrokerId> {
     (id >= 0).then_some(BrokerId(id))
 }
 
@@ -87,7 +88,7 @@ impl Metadata {
         Self {
             brokers: brokers.collect(),
             cluster_id: response.cluster_id.as_deref().map(Arc::from),
-            controller: broker(response.controller_id.0),
+            controller: broker_if_any(response.controller_id.0),
             topics: topics.collect(),
         }
     }
@@ -95,7 +96,7 @@ impl Metadata {
     /// The id of a topic; zero if the response does not contain the topic, or if the broker does
     /// not support ids.
     pub fn topic_id(&self, topic: &str) -> TopicId {
-        id_of(&self.topics, topic)
+        topic_id_or_zero(&self.topics, topic)
     }
 
     /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the
@@ -107,7 +108,7 @@ impl Metadata {
     }
 }
 
-fn id_of(topics: &BTreeMap<Arc<str>, TopicMetadata>, topic: &str) -> TopicId {
+fn topic_id_or_zero(topics: &BTreeMap<Arc<str>, TopicMetadata>, topic: &str) -> TopicId {
     topics
         .get(topic)
         .map(|topic| topic.topic_id)
@@ -119,7 +120,7 @@ impl TopicMetadata {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let ids = |brokers: Vec<Id>| brokers.iter().map(|id| BrokerId(id.0)).collect();
             let metadata = PartitionMetadata {
-                leader: broker(partition.leader_id.0),
+                leader: broker_if_any(partition.leader_id.0),
                 leader_epoch: LeaderEpoch(partition.leader_epoch),
                 replicas: ids(partition.replica_nodes),
                 isr: ids(partition.isr_nodes),
@@ -186,7 +187,7 @@ impl Leaders {
 
     /// The id of a topic; zero if the topic is not known, or if the brokers do not support ids.
     pub fn topic_id(&self, topic: &str) -> TopicId {
-        id_of(&self.topics, topic)
+        topic_id_or_zero(&self.topics, topic)
     }
 
     /// The partition's leader and its epoch, if there is one.
@@ -197,22 +198,22 @@ impl Leaders {
 
     /// True if `absorb` would change anything.
     #[doc(hidden)]
-    pub fn lacks(&self, metadata: &Metadata, everything: bool) -> bool {
+    pub fn lacks(&self, metadata: &Metadata, is_for_all_topics: bool) -> bool {
         let is_known = |(name, response): (&Arc<str>, &TopicMetadata)| {
             self.topics
                 .get(name)
                 .is_some_and(|known| response.clone().newer_of(known) == *known)
         };
         self.brokers != metadata.brokers
-            || (everything && self.topics.len() != metadata.topics.len())
+            || (is_for_all_topics && self.topics.len() != metadata.topics.len())
             || !metadata.topics.iter().all(is_known)
     }
 
-    /// Adds a response. `everything` means that the request was for all topics: topics that the
-    /// response does not contain are then removed.
-    pub fn absorb(&mut self, metadata: &Metadata, everything: bool) {
+    /// Adds a response. If the request was for all topics, removes the topics that the response
+    /// does not contain.
+    pub fn absorb(&mut self, metadata: &Metadata, is_for_all_topics: bool) {
         self.brokers = metadata.brokers.clone();
-        if everything {
+        if is_for_all_topics {
             self.topics
                 .retain(|name, _| metadata.topics.contains_key(name));
         }
@@ -230,13 +231,13 @@ impl Leaders {
 /// A broker with outdated metadata catches up within this time, or the controller fences it.
 const OUTDATED_FOR: Duration = Duration::from_secs(15);
 
-/// By topic: since when all responses have had a lower leader epoch than is known. Epochs go back
-/// with disks from a snapshot.
+/// By topic: since when all responses have had a lower leader epoch than the known one. If that
+/// lasts, the epochs have really gone back, as after a restore of the brokers' disks.
 #[derive(Debug, Default)]
 pub(crate) struct LowerEpochs(BTreeMap<Arc<str>, Instant>);
 
 impl LowerEpochs {
-    /// Takes a response. Returns the topics whose known epochs count no more.
+    /// Takes a response. Returns the topics whose known epochs must be forgotten.
     pub(crate) fn expired(
         &mut self,
         known: &Leaders,
@@ -279,7 +280,7 @@ mod tests {
     fn response(topic_id: u8, error: ErrorCode, leaders: &[(i32, i32)]) -> Metadata {
         let partitions = leaders.iter().enumerate().map(|(index, (leader, epoch))| {
             let metadata = PartitionMetadata {
-                leader: broker(*leader),
+                leader: broker_if_any(*leader),
                 leader_epoch: LeaderEpoch(*epoch),
                 replicas: Vec::new(),
                 isr: Vec::new(),

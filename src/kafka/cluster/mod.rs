@@ -176,7 +176,7 @@ struct ClusterState {
     /// The topics that a background refresh asks for.
     interest: Mutex<Vec<Arc<str>>>,
     lower_epochs: Mutex<LowerEpochs>,
-    refresh_wanted: Notify,
+    refresh_requested: Notify,
     /// The broker that has responded when another one did not.
     preferred: Mutex<Option<BrokerId>>,
     /// Another cluster has responded to the last refresh.
@@ -245,7 +245,7 @@ impl Cluster {
             leaders: watch::Sender::new(Arc::default()),
             interest: Mutex::default(),
             lower_epochs: Mutex::default(),
-            refresh_wanted: Notify::new(),
+            refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
             tasks,
@@ -355,7 +355,7 @@ impl Cluster {
     /// moment later if another refresh has just ended. Failed refreshes are retried with growing
     /// pauses.
     pub fn request_refresh(&self) {
-        self.inner.refresh_wanted.notify_one();
+        self.inner.refresh_requested.notify_one();
     }
 
     /// The brokers and leaders that are known, with a notification for every change.
@@ -434,7 +434,7 @@ impl ClusterState {
         let preferred = self.preferred().map(|id| Key::Broker(id, lane));
         known.sort_by_key(|(key, _)| Some(*key) != preferred);
         let candidates = known.iter().chain(&bootstrap);
-        let mut open_connections = candidates.filter_map(|(key, _)| self.pool.open(*key));
+        let mut open_connections = candidates.filter_map(|(key, _)| self.pool.usable(*key));
         if let Some(connection) = open_connections.next() {
             return Ok(connection);
         }
@@ -442,6 +442,7 @@ impl ClusterState {
         shuffle(&mut known);
         shuffle(&mut bootstrap);
         let tried = known.len() + bootstrap.len();
+
         // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known
         // addresses are dead, and only a bootstrap name leads to the new ones.
         let mut bootstrap = bootstrap.into_iter();
@@ -470,7 +471,7 @@ impl ClusterState {
 
     async fn refresh(&self, topics: Topics) -> Result<Arc<Metadata>, ClusterError> {
         let side = self.options.side;
-        let everything = topics == Topics::All;
+        let is_for_all_topics = topics == Topics::All;
         let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
         let named_topics = match topics {
             Topics::All => None,
@@ -483,16 +484,8 @@ impl ClusterState {
         let mut tries = 0;
         loop {
             tries += 1;
-            let connection = self.any(Lane::Control).await.map_err(|source| {
-                if let ConnectError::Nobody {
-                    last: Some(last), ..
-                } = &source
-                    && let ConnectError::AnotherCluster { .. } = **last
-                {
-                    self.is_replaced.store(true, Ordering::Relaxed);
-                }
-                ClusterError::Connect { side, source }
-            })?;
+            let connection = self.any(Lane::Control).await;
+            let connection = connection.map_err(|source| self.note_connect_error(source))?;
 
             let (connection, response) = self
                 .ask_any(connection, &request, self.options.request_timeout)
@@ -502,7 +495,7 @@ impl ClusterState {
                     let metadata = Metadata::from_response(response);
                     self.check_cluster_id(&metadata, &connection)?;
                     self.is_replaced.store(false, Ordering::Relaxed);
-                    self.absorb(&metadata, everything);
+                    self.absorb(&metadata, is_for_all_topics);
                     return Ok(Arc::new(metadata));
                 }
                 // A second Metadata request does no harm, and the next broker may answer.
@@ -517,6 +510,20 @@ impl ClusterState {
         }
     }
 
+    /// Notes if the last address that was tried belongs to another cluster.
+    fn note_connect_error(&self, source: ConnectError) -> ClusterError {
+        if let ConnectError::Nobody {
+            last: Some(last), ..
+        } = &source
+            && let ConnectError::AnotherCluster { .. } = **last
+        {
+            self.is_replaced.store(true, Ordering::Relaxed);
+        }
+
+        let side = self.options.side;
+        ClusterError::Connect { side, source }
+    }
+
     /// True if the broker probably asks for a login: it closed the connection, we have no login,
     /// and the cluster has never answered.
     fn wants_login(&self, error: &RequestError) -> bool {
@@ -524,36 +531,39 @@ impl ClusterState {
         is_closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()
     }
 
+    /// Remembers the first id that the cluster gives, and fails for a response with another id.
     fn check_cluster_id(
         &self,
         metadata: &Metadata,
         connection: &Connection,
     ) -> Result<(), ClusterError> {
-        let found = metadata.cluster_id.as_ref();
-        let expected = found.map(|cluster_id| {
+        let received = metadata.cluster_id.as_ref();
+        if let Some(cluster_id) = received {
             self.cluster_id.get_or_init(|| {
                 let side = self.options.side;
                 info!(%side, %cluster_id, peer = connection.peer(), "first contact");
                 Arc::clone(cluster_id)
-            })
-        });
+            });
+        }
 
-        let expected = expected.or_else(|| self.cluster_id.get());
-        let Some(expected) = expected.filter(|expected| Some(*expected) != found) else {
+        let Some(expected) = self.cluster_id.get() else {
             return Ok(());
         };
+        if received == Some(expected) {
+            return Ok(());
+        }
 
         // The connection leads to another cluster, so nothing more is sent on it.
         connection.close();
         Err(ClusterError::AnotherCluster {
             side: self.options.side,
             expected: Arc::clone(expected),
-            found: found.map_or_else(|| "none".into(), Arc::clone),
+            found: received.map_or_else(|| "none".into(), Arc::clone),
             address: connection.peer().into(),
         })
     }
 
-    fn absorb(&self, metadata: &Metadata, everything: bool) {
+    fn absorb(&self, metadata: &Metadata, is_for_all_topics: bool) {
         self.close_unlisted(metadata);
 
         self.leaders.send_if_modified(|leaders| {
@@ -570,9 +580,9 @@ impl ClusterState {
                 Arc::make_mut(leaders).topics.remove(&topic);
             }
 
-            let changed = leaders.lacks(metadata, everything);
+            let changed = leaders.lacks(metadata, is_for_all_topics);
             if changed {
-                Arc::make_mut(leaders).absorb(metadata, everything);
+                Arc::make_mut(leaders).absorb(metadata, is_for_all_topics);
             }
             changed
         });
@@ -589,7 +599,7 @@ async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     let work = async {
         loop {
             tokio::select! {
-                () = inner.refresh_wanted.notified() => {}
+                () = inner.refresh_requested.notified() => {}
                 () = inner.until_stalled() => {}
                 () = sleep(inner.options.metadata_max_age) => {}
             }

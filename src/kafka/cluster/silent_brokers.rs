@@ -15,10 +15,10 @@ use crate::network::connection::{Connection, RequestError};
 use crate::network::pool::Key;
 
 /// After this time a further broker gets a request that any broker can answer.
-const SHORT_WAIT: Duration = Duration::from_secs(1);
+const NEXT_BROKER_DELAY: Duration = Duration::from_secs(1);
 /// While a request waits for longer, the metadata is refreshed at this interval.
-const LONG_WAIT: Duration = Duration::from_secs(2);
-/// The further brokers of one request.
+const STALL_TIME: Duration = Duration::from_secs(2);
+/// The most further brokers that get one request.
 const FURTHER_BROKERS: u32 = 2;
 
 type Outcome<R> = Result<<R as Request>::Response, RequestError>;
@@ -51,8 +51,9 @@ impl ClusterState {
         limit: Duration,
     ) -> (Connection, Outcome<R>) {
         let others = async {
-            sleep(SHORT_WAIT).await;
+            sleep(NEXT_BROKER_DELAY).await;
             let mut brokers: Vec<_> = self.leaders.borrow().brokers.clone().into_iter().collect();
+            // The only broker of a cluster is not asked twice.
             let has_choice = brokers.len() > 1;
             brokers.retain(|(_, node)| has_choice && node.address.to_string() != first.peer());
             super::shuffle(&mut brokers);
@@ -60,7 +61,7 @@ impl ClusterState {
             let mut requests = FuturesUnordered::new();
             for (place, (id, node)) in (0..FURTHER_BROKERS).zip(brokers) {
                 requests.push(async move {
-                    sleep(SHORT_WAIT * place).await;
+                    sleep(NEXT_BROKER_DELAY * place).await;
                     let key = Key::Broker(id, Lane::Control);
                     let connection = self.pool.connection(key, &node.address).await.ok()?;
                     let response = connection.call(request, limit).await.ok()?;
@@ -83,8 +84,8 @@ impl ClusterState {
         }
     }
 
-    /// Ends the requests to the brokers that `metadata` no longer lists. A broker that starts can
-    /// list none.
+    /// Ends the requests to the brokers that `metadata` does not list. A response without any
+    /// broker ends nothing, because a broker that is starting can send one.
     pub(super) fn close_unlisted(&self, metadata: &Metadata) {
         let known = Arc::clone(&self.leaders.borrow());
         for (id, node) in &known.brokers {
@@ -113,8 +114,8 @@ impl ClusterState {
                 .wait_for(|known| known.brokers.len() > 1)
                 .await
                 .ok();
-            sleep(LONG_WAIT).await;
-            if self.pool.has_wait(LONG_WAIT) {
+            sleep(STALL_TIME).await;
+            if self.pool.is_stalled(STALL_TIME) {
                 return;
             }
         }

@@ -10,7 +10,9 @@ use kafka_protocol::messages::{DescribeGroupsRequest, ListConfigResourcesRequest
 use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::admin::{AdminError, ConfigSource, Configs, Refusal, alter_configs, describe, left_out};
+use crate::admin::{
+    AdminError, AlterMode, ConfigSource, Configs, Refusal, alter_configs, describe, left_out,
+};
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::offsets::{GroupCallError, list_groups};
 use crate::network::connection::{Connection, RequestError};
@@ -21,8 +23,8 @@ const GROUP: i8 = 32;
 /// `DYNAMIC_GROUP_CONFIG`.
 const SET_FOR_GROUP: ConfigSource = ConfigSource(8);
 
-/// No request is new with the configs of groups. This version of DescribeGroups came with the same
-/// release.
+/// No request shows whether a broker has configs of groups. But this version of DescribeGroups came
+/// with the same release.
 const DESCRIBE_GROUPS_OF_KAFKA_4: i16 = 6;
 
 /// The most groups in one request. The response has every key of every group.
@@ -31,15 +33,15 @@ const GROUPS_AT_ONCE: usize = 100;
 /// The values that are set for each group itself, or the broker's refusal.
 pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
 
-/// Reads the configs of the selected groups that have any, or that are in `more`. `None` if the
-/// cluster is too old.
+/// Reads the configs of the selected groups that have any, or that are in `further_groups`. `None`
+/// if the cluster is too old.
 ///
 /// # Errors
 /// [`GroupCallError`].
 pub async fn find_group_configs(
     cluster: &Cluster,
     is_selected: impl Fn(&str) -> bool + Send,
-    more: impl Iterator<Item = Arc<str>> + Send,
+    further_groups: impl Iterator<Item = Arc<str>> + Send,
     timeout: Duration,
 ) -> Result<Option<GroupConfigs>, GroupCallError> {
     let connection = cluster.any(Lane::Groups).await?;
@@ -51,7 +53,7 @@ pub async fn find_group_configs(
         Some(groups) => groups,
         None => configurable_groups(cluster, timeout).await?,
     };
-    groups.extend(more);
+    groups.extend(further_groups);
     let groups: Vec<_> = groups
         .into_iter()
         .filter(|group| is_selected(group))
@@ -154,7 +156,10 @@ pub async fn alter_group_configs(
     changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<Result<(), Refusal>, AdminError> {
-    let mut results = alter_configs(connection, GROUP, [(group, changes)], false, timeout).await?;
+    let resources = [(group, changes)];
+    let mut results =
+        alter_configs(connection, GROUP, resources, AlterMode::Apply, timeout).await?;
+
     let response = results.remove(group);
     response.ok_or_else(|| left_out("IncrementalAlterConfigs", group))
 }
@@ -171,7 +176,14 @@ pub async fn denied_to_alter(
     let connection = cluster.any(Lane::Control).await?;
     let unchanged: Vec<(_, &[ConfigChange])> =
         groups.iter().map(|group| (group, &[][..])).collect();
-    let results = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
+    let results = alter_configs(
+        &connection,
+        GROUP,
+        unchanged,
+        AlterMode::ValidateOnly,
+        timeout,
+    )
+    .await?;
 
     let denied = results.into_iter().filter(|(_, response)| {
         let refusal = response.as_ref().err();

@@ -34,8 +34,8 @@ use crate::offsets::log_ends::{EndsError, LogEnds};
 const GROUP: i8 = 0;
 
 /// The first version of FindCoordinator, and of OffsetFetch, that asks for several groups at once.
-const MANY_COORDINATORS: i16 = 4;
-const MANY_GROUPS: i16 = 8;
+const FIRST_BATCHED_FIND_COORDINATOR: i16 = 4;
+const FIRST_BATCHED_OFFSET_FETCH: i16 = 8;
 
 /// The most groups in one request. The response must fit into a frame.
 const GROUPS_AT_ONCE: usize = 50;
@@ -100,16 +100,16 @@ pub fn refuses_for_members(code: ErrorCode) -> bool {
 /// The groups that a broker coordinates.
 #[derive(Debug, Default)]
 pub struct BrokerGroups {
-    /// The wanted groups, with their committed offsets.
+    /// The selected groups, with their committed offsets.
     pub offsets: Vec<(Arc<str>, GroupOffsets)>,
-    /// The wanted groups that are share groups.
+    /// The selected groups that are share groups.
     pub shares: Vec<Arc<str>>,
     /// The number of groups of a kind that truemirror does not copy.
     pub others: usize,
-    /// The number of wanted groups with an open transactional commit. Their offsets are those of
+    /// The number of selected groups with an open transactional commit. Their offsets are those of
     /// their finished commits.
     pub unstable: u64,
-    /// The names of these groups.
+    /// The names of the groups that `unstable` counts.
     pub open: Vec<Arc<str>>,
 }
 
@@ -126,12 +126,12 @@ pub async fn read_groups(
     let mut consumers = Vec::new();
     let mut groups = BrokerGroups::default();
     for listed in list_groups(connection, timeout).await? {
-        let is_wanted = is_selected(&listed.group_id);
+        let is_requested = is_selected(&listed.group_id);
         let group = listed.group_id.as_str().into();
         match group_kind(&listed.protocol_type, &listed.group_type) {
-            GroupKind::Consumer if is_wanted => consumers.push(group),
-            GroupKind::Share if is_wanted && knows_shares => groups.shares.push(group),
-            GroupKind::Consumer | GroupKind::Share if !is_wanted => {}
+            GroupKind::Consumer if is_requested => consumers.push(group),
+            GroupKind::Share if is_requested && knows_shares => groups.shares.push(group),
+            GroupKind::Consumer | GroupKind::Share if !is_requested => {}
             GroupKind::Consumer | GroupKind::Share | GroupKind::Other => groups.others += 1,
         }
     }
@@ -140,7 +140,8 @@ pub async fn read_groups(
     // partitions.
     let mut unstable = Vec::new();
     for names in consumers.chunks(GROUPS_AT_ONCE) {
-        for (group, offsets) in fetch_committed(connection, names, true, timeout).await? {
+        let response = fetch_committed(connection, names, OpenCommits::Refuse, timeout).await?;
+        for (group, offsets) in response {
             match offsets {
                 Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
                 offsets => groups.offsets.push((group, offsets)),
@@ -217,8 +218,12 @@ pub async fn logs(
     for (name, result) in ends.of_all(&names).await {
         match result {
             Ok([start, end]) => logs.extend([(name, start..=end)]),
-            Err(EndsError::Connect(_, leader, error)) => silent.extend([(leader, error.into())]),
-            Err(EndsError::Request(_, leader, error)) => silent.extend([(leader, error.into())]),
+            Err(EndsError::Connect { broker, source, .. }) => {
+                silent.extend([(broker, source.into())])
+            }
+            Err(EndsError::Request { broker, source, .. }) => {
+                silent.extend([(broker, source.into())])
+            }
             Err(EndsError::NoLeader(_) | EndsError::Partition(_)) => {}
         }
     }
@@ -235,20 +240,28 @@ pub async fn fetch_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    fetch_committed(connection, groups, false, timeout).await
+    fetch_committed(connection, groups, OpenCommits::Ignore, timeout).await
 }
 
-/// With `require_stable`, the result of a group with an open transactional commit is
-/// UNSTABLE_OFFSET_COMMIT.
+/// How OffsetFetch treats a group with an open transactional commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OpenCommits {
+    /// The group's result has its finished commits.
+    Ignore,
+    /// The group's result is UNSTABLE_OFFSET_COMMIT.
+    Refuse,
+}
+
 #[truemirror_host::boxed]
 async fn fetch_committed(
     connection: &Connection,
     groups: &[Arc<str>],
-    require_stable: bool,
+    open_commits: OpenCommits,
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    let require_stable = open_commits == OpenCommits::Refuse;
     let version = connection.version_of::<OffsetFetchRequest>()?;
-    if version < MANY_GROUPS {
+    if version < FIRST_BATCHED_OFFSET_FETCH {
         let calls = groups.iter().map(async |group| {
             let request = OffsetFetchRequest::default()
                 .with_group_id(text(group))
@@ -359,7 +372,7 @@ pub async fn coordinators(
     let connection = cluster.any(Lane::Control).await?;
     let version = connection.version_of::<FindCoordinatorRequest>();
     let at_once = match version.map_err(RequestError::from)? {
-        ..MANY_COORDINATORS => 1,
+        ..FIRST_BATCHED_FIND_COORDINATOR => 1,
         _ => GROUPS_AT_ONCE,
     };
 

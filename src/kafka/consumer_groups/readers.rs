@@ -64,7 +64,7 @@ pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Read
     let leaders = cluster.leaders();
     let mut requests = Vec::new();
     for broker in leaders.brokers.keys() {
-        requests.push(read_at(cluster, *broker, timeout));
+        requests.push(readers_at(cluster, *broker, timeout));
     }
     if requests.is_empty() {
         return Err(ReadersError::NoBroker);
@@ -84,12 +84,12 @@ pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Read
     Ok(readers)
 }
 
-/// The groups that may have members, by the requests that describe them.
+/// The groups that may have members, by their protocol, because each needs other requests.
 #[derive(Default)]
 struct ActiveGroups {
     classic: Vec<Arc<str>>,
     /// Groups with the consumer protocol of KIP-848.
-    newer: Vec<Arc<str>>,
+    kip_848: Vec<Arc<str>>,
     streams: Vec<Arc<str>>,
     shares: Vec<Arc<str>>,
 }
@@ -104,7 +104,7 @@ impl ActiveGroups {
 
             let has_type = |name: &str| listed.group_type.eq_ignore_ascii_case(name);
             let groups = match group_kind(&listed.protocol_type, &listed.group_type) {
-                GroupKind::Consumer if has_type("consumer") => &mut active.newer,
+                GroupKind::Consumer if has_type("consumer") => &mut active.kip_848,
                 GroupKind::Consumer if has_type("streams") => &mut active.streams,
                 GroupKind::Consumer => &mut active.classic,
                 GroupKind::Share if knows_shares => &mut active.shares,
@@ -117,7 +117,7 @@ impl ActiveGroups {
 }
 
 /// The readers among the groups that a broker coordinates.
-async fn read_at(
+async fn readers_at(
     cluster: &Cluster,
     broker: BrokerId,
     timeout: Duration,
@@ -129,36 +129,40 @@ async fn read_at(
     let active = ActiveGroups::among(listed, knows_share_groups(&connection));
 
     let mut readers = Readers::new();
-    let mut consumers = active.streams;
+    let mut committing_groups = active.streams;
     for groups in active.classic.chunks(GROUPS_AT_ONCE) {
         for group in describe_groups(&connection, groups, timeout).await? {
             let name: Arc<str> = group.group_id.as_str().into();
-            granted(&name, ErrorCode(group.error_code).ok())?;
+            unless_refused(&name, ErrorCode(group.error_code).ok())?;
 
             // The group of truemirror's own processes owns partitions too, but reads none.
-            let is_ours = group.protocol_data.as_str() == PROTOCOL;
-            if !group.members.is_empty() && !is_ours {
+            let is_of_truemirror = group.protocol_data.as_str() == PROTOCOL;
+            if !group.members.is_empty() && !is_of_truemirror {
                 let topics = assigned_topics(&group).into_iter();
                 readers.extend(topics.map(|topic| (topic, Arc::clone(&name))));
-                consumers.push(name);
+                committing_groups.push(name);
             }
         }
     }
-    for groups in active.newer.chunks(GROUPS_AT_ONCE) {
-        readers.extend(newer_assignments(&connection, groups, timeout).await?);
+
+    for groups in active.kip_848.chunks(GROUPS_AT_ONCE) {
+        readers.extend(kip_848_readers(&connection, groups, timeout).await?);
     }
-    consumers.extend(active.newer);
+    committing_groups.extend(active.kip_848);
 
     // A commit counts too, because a group has no assignment during a rebalance.
-    let commits = read_offsets(&connection, &consumers, &active.shares, timeout).await?;
+    let commits = read_offsets(&connection, &committing_groups, &active.shares, timeout).await?;
     for (group, offsets) in commits {
-        let partitions = granted(&group, offsets)?.into_keys();
+        let partitions = unless_refused(&group, offsets)?.into_keys();
         readers.extend(partitions.map(|partition| (partition.topic, Arc::clone(&group))));
     }
     Ok(readers)
 }
 
-fn granted<T>(group: &Arc<str>, outcome: Result<T, ErrorCode>) -> Result<T, CoordinatorError> {
+fn unless_refused<T>(
+    group: &Arc<str>,
+    outcome: Result<T, ErrorCode>,
+) -> Result<T, CoordinatorError> {
     outcome.map_err(|code| CoordinatorError::Refused {
         group: Arc::clone(group),
         code,
@@ -178,7 +182,7 @@ fn assigned_topics(group: &DescribedGroup) -> BTreeSet<Arc<str>> {
 
 /// The assignments of groups with the consumer protocol of KIP-848. DescribeGroups shows such a
 /// group as dead.
-async fn newer_assignments(
+async fn kip_848_readers(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
@@ -190,7 +194,7 @@ async fn newer_assignments(
     let mut readers = Readers::new();
     for group in response.groups {
         let name: Arc<str> = group.group_id.as_str().into();
-        granted(&name, ErrorCode(group.error_code).ok())?;
+        unless_refused(&name, ErrorCode(group.error_code).ok())?;
         for member in &group.members {
             for assigned in &member.assignment.topic_partitions {
                 readers.insert(assigned.topic_name.as_str().into(), Arc::clone(&name));

@@ -62,7 +62,7 @@ fn request_for_all_topics(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsReque
 
 /// The topics of these share groups, also without a start offset. `None` if their coordinator is
 /// moving or loading.
-pub async fn shared_topics(
+pub async fn share_group_topics(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,

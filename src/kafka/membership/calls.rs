@@ -203,7 +203,7 @@ impl Calls {
         let subscription = ConsumerProtocolSubscription {
             topics: Vec::new(),
             user_data: Some(claim.user_data),
-            owned_partitions: self.state_topic.outside(claim.owned),
+            owned_partitions: self.state_topic.to_group_names(claim.owned),
             generation_id: claim.generation,
             rack_id: None,
         };

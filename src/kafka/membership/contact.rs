@@ -14,6 +14,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
 use super::calls::{CallError, MemberError};
+use super::holdings::Continuity;
 use super::{GroupError, GroupMember, until};
 use crate::network::connection::{Connection, Pending};
 
@@ -37,14 +38,14 @@ impl GroupMember {
         let error = match heartbeat.await {
             Ok((sent, ErrorCode::NONE)) => {
                 self.lease.renew(sent);
-                self.succeeded();
+                self.note_success();
                 return Ok(());
             }
             Ok((sent, ErrorCode::REBALANCE_IN_PROGRESS)) => {
                 self.lease.renew(sent);
                 return Err(MemberError::Rejoin("others join or leave"));
             }
-            Ok((_, code)) => self.refused("Heartbeat", code),
+            Ok((_, code)) => self.on_refusal("Heartbeat", code),
             Err(error) => error.into(),
         };
 
@@ -55,7 +56,7 @@ impl GroupMember {
         // The member keeps its place. Only the coordinator is missing, and the same generation goes
         // on at the next one.
         self.calls.forget_coordinator();
-        self.failed(&error);
+        self.note_failure(&error);
         self.pause(self.failures).await;
         self.heartbeat_due = Instant::now();
         Ok(())
@@ -85,11 +86,11 @@ impl GroupMember {
         let mut response = pin!(response);
         loop {
             // A heartbeat is of use only with an assignment, and without a missed generation.
-            let is_known = self.generation >= 0 && self.continuous;
-            let due = is_known.then_some(self.heartbeat_due);
+            let can_renew_lease = self.generation >= 0 && self.continuity == Continuity::Unbroken;
+            let due = can_renew_lease.then_some(self.heartbeat_due);
             tokio::select! {
                 response = &mut response => {
-                    return response.map_err(|error| self.lost(error.into()));
+                    return response.map_err(|error| self.on_coordinator_lost(error.into()));
                 }
                 () = until(due) => {}
             }
@@ -99,7 +100,7 @@ impl GroupMember {
             let heartbeat = self.calls.heartbeat(&member_id, generation);
             let heartbeat = tokio::select! {
                 response = &mut response => {
-                    return response.map_err(|error| self.lost(error.into()));
+                    return response.map_err(|error| self.on_coordinator_lost(error.into()));
                 }
                 heartbeat = heartbeat => heartbeat,
             };
@@ -108,8 +109,8 @@ impl GroupMember {
                 Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) => {
                     self.lease.renew(sent);
                 }
-                Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.fenced()),
-                Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.disconnected(),
+                Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.on_fenced()),
+                Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.note_missed_generation(),
                 // Either our generation is over, and the awaited response is on its way. Or the
                 // coordinator moves, and the awaited answer will report it.
                 Ok((_, code)) => debug!(%code, "heartbeat while joining"),
@@ -118,23 +119,23 @@ impl GroupMember {
                     // request either. The waiting request would delay all later ones on its
                     // connection, so this connection is closed.
                     connection.close();
-                    return Err(self.lost(error));
+                    return Err(self.on_coordinator_lost(error));
                 }
             }
         }
     }
 
     /// Notes that another member may own our partitions from now on.
-    pub(super) fn disconnected(&mut self) {
+    pub(super) fn note_missed_generation(&mut self) {
         self.lease.close();
-        self.continuous = false;
+        self.continuity = Continuity::Broken;
         // The assignment of an old generation does not show who owns a partition now.
         self.leading = None;
         self.mailbox.set_unowned(0);
     }
 
-    pub(super) fn fenced(&mut self) -> MemberError {
-        self.disconnected();
+    pub(super) fn on_fenced(&mut self) -> MemberError {
+        self.note_missed_generation();
         MemberError::Fatal(GroupError::Fenced {
             group_id: Arc::clone(&self.options.group_id),
             sidecar_id: Arc::clone(&self.options.identity.sidecar_id),
@@ -142,22 +143,22 @@ impl GroupMember {
     }
 
     /// Forgets a coordinator that has moved or cannot be reached.
-    pub(super) fn lost(&mut self, error: CallError) -> MemberError {
+    pub(super) fn on_coordinator_lost(&mut self, error: CallError) -> MemberError {
         self.calls.forget_coordinator();
         error.into()
     }
 
     /// Interprets an error code of the coordinator.
-    pub(super) fn refused(&mut self, api: &'static str, code: ErrorCode) -> MemberError {
+    pub(super) fn on_refusal(&mut self, api: &'static str, code: ErrorCode) -> MemberError {
         match code {
-            ErrorCode::FENCED_INSTANCE_ID => self.fenced(),
+            ErrorCode::FENCED_INSTANCE_ID => self.on_fenced(),
             ErrorCode::UNKNOWN_MEMBER_ID => {
-                self.disconnected();
+                self.note_missed_generation();
                 self.member_id = "".into();
                 MemberError::Rejoin("the group does not know us any more")
             }
             ErrorCode::ILLEGAL_GENERATION => {
-                self.disconnected();
+                self.note_missed_generation();
                 MemberError::Rejoin("the group went on without us")
             }
             ErrorCode::REBALANCE_IN_PROGRESS => MemberError::Rejoin("others join or leave"),
@@ -168,13 +169,13 @@ impl GroupMember {
                 api,
                 code,
             }),
-            code => self.lost(CallError::Refused { api, code }),
+            code => self.on_coordinator_lost(CallError::Refused { api, code }),
         }
     }
 
     /// Counts a failure. Logs one warning if there are many, and no other before the coordinator
     /// answers again.
-    pub(super) fn failed(&mut self, error: &CallError) {
+    pub(super) fn note_failure(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);
         let is_settling =
@@ -194,7 +195,7 @@ impl GroupMember {
         }
     }
 
-    pub(super) fn succeeded(&mut self) {
+    pub(super) fn note_success(&mut self) {
         self.failures = 0;
         if std::mem::take(&mut self.warned) {
             info!(group = %self.options.group_id, "takes part in the group again");

@@ -64,7 +64,7 @@ impl Identity {
 /// them with [`GroupHandle::given_up`]. No other member begins before that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// A number that grows with every new membership in this process.
+    /// The serial number of this membership in the process. It grows with every change.
     pub round: u64,
     /// The group's generation; -1 before the first.
     pub generation: i32,
@@ -216,8 +216,8 @@ impl GroupHandle {
     /// released it yet, and the lease has not ended. For a partition of the state topic, `tp` has
     /// the name [`STATE_TOPIC`].
     pub fn may_decide(&self, tp: &TopicPartition) -> bool {
-        // The lease is checked first: after a gap it opens only when the new membership is
-        // published.
+        // The lease is checked first: after a missed generation it opens only when the new
+        // membership is published.
         if !self.lease.may_decide() {
             return false;
         }
@@ -293,6 +293,14 @@ impl GroupHandle {
     }
 }
 
+/// Whether the member has seen every generation since its last assignment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Continuity {
+    Unbroken,
+    /// The member may have missed a generation, in which another member owned its partitions.
+    Broken,
+}
+
 /// The partitions that the member owns. Only the member changes them.
 #[derive(Debug)]
 pub(super) struct Holdings {
@@ -325,7 +333,7 @@ impl Holdings {
     }
 
     /// The number of owned partitions.
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn held_count(&self) -> usize {
         self.held.len()
     }
 
@@ -334,12 +342,12 @@ impl Holdings {
     }
 
     /// Puts a new assignment in force. Owned partitions that it does not contain become revoking.
-    /// If `continuous` is false, another member may have owned them in a generation that we missed:
-    /// then they are dropped at once.
-    pub(super) fn assigned(&mut self, assigned: BTreeSet<TopicPartition>, continuous: bool) {
+    /// After a broken continuity they are dropped at once, because another member may have owned
+    /// them.
+    pub(super) fn assign(&mut self, assigned: BTreeSet<TopicPartition>, continuity: Continuity) {
         self.round += 1;
         let mut revoking = self.mailbox.revoking();
-        if continuous {
+        if continuity == Continuity::Unbroken {
             for lost in std::mem::take(&mut self.held) {
                 revoking.entry(lost).or_insert(self.round);
             }
@@ -354,7 +362,7 @@ impl Holdings {
     }
 
     /// Treats all revoking partitions as released, and returns them.
-    pub(super) fn force(&mut self) -> Vec<TopicPartition> {
+    pub(super) fn release_all_revoking(&mut self) -> Vec<TopicPartition> {
         std::mem::take(&mut *self.mailbox.revoking())
             .into_keys()
             .collect()
@@ -404,9 +412,9 @@ mod tests {
     #[test]
     fn a_revoked_partition_is_claimed_until_it_is_released() {
         let (mut holdings, handle) = handle();
-        holdings.assigned(tps(&[1, 2, 3]), true);
+        holdings.assign(tps(&[1, 2, 3]), Continuity::Unbroken);
         holdings.publish(|m| m.generation = 1);
-        holdings.assigned(tps(&[1]), true);
+        holdings.assign(tps(&[1]), Continuity::Unbroken);
         holdings.publish(|m| m.generation = 2);
         let first = Arc::clone(&handle.membership().borrow());
         assert_eq!(
@@ -419,9 +427,9 @@ mod tests {
         assert_eq!(holdings.claims(), tps(&[1, 3]));
         // Partition 3 comes back and is revoked again. The report about the first time does not
         // count for the second.
-        holdings.assigned(tps(&[1, 3]), true);
+        holdings.assign(tps(&[1, 3]), Continuity::Unbroken);
         assert!(!holdings.is_giving_up());
-        holdings.assigned(tps(&[1]), true);
+        holdings.assign(tps(&[1]), Continuity::Unbroken);
         handle.given_up(first.round, &tps(&[3]));
         assert_eq!(holdings.claims(), tps(&[1, 3]));
         holdings.publish(|_| {});
@@ -433,11 +441,11 @@ mod tests {
     #[test]
     fn after_a_gap_unassigned_partitions_are_gone_at_once() {
         let (mut holdings, handle) = handle();
-        holdings.assigned(tps(&[1, 2]), true);
-        holdings.assigned(tps(&[2]), true);
+        holdings.assign(tps(&[1, 2]), Continuity::Unbroken);
+        holdings.assign(tps(&[2]), Continuity::Unbroken);
         holdings.publish(|_| {});
         assert_eq!(handle.membership().borrow().gaps, 0);
-        holdings.assigned(tps(&[3]), false);
+        holdings.assign(tps(&[3]), Continuity::Broken);
         holdings.publish(|_| {});
         let now = Arc::clone(&handle.membership().borrow());
         assert_eq!(now.gaps, 1, "what is ours still is to be looked at anew");
@@ -450,15 +458,21 @@ mod tests {
         let (mut holdings, handle) = handle();
         let mut mixed = tps(&[1]);
         mixed.insert(TopicPartition::new(STATE_TOPIC, 7));
-        holdings.assigned(mixed.clone(), true);
+        holdings.assign(mixed.clone(), Continuity::Unbroken);
         holdings.publish(|m| m.leads = true);
         let now = Arc::clone(&handle.membership().borrow());
         assert_eq!(
             (&now.mirror, &now.state),
             (&tps(&[1]), &BTreeSet::from([7]))
         );
-        holdings.assigned(BTreeSet::new(), true);
-        assert_eq!(holdings.force().into_iter().collect::<BTreeSet<_>>(), mixed);
+        holdings.assign(BTreeSet::new(), Continuity::Unbroken);
+        assert_eq!(
+            holdings
+                .release_all_revoking()
+                .into_iter()
+                .collect::<BTreeSet<_>>(),
+            mixed
+        );
         assert!(!holdings.is_giving_up() && holdings.claims().is_empty());
     }
 

@@ -61,7 +61,7 @@ impl Leading {
 
     /// True if `work` needs another assignment than the one that the group has or moves to. If not,
     /// remembers the fingerprint of `work`.
-    pub(super) fn wants_another(&mut self, work: &[Work], own: Option<&Offer>) -> bool {
+    pub(super) fn wants_another(&mut self, work: &[Work], own_offer: Option<&Offer>) -> bool {
         let fingerprint = fingerprint(work);
         if fingerprint == self.work_fingerprint {
             return false;
@@ -69,7 +69,7 @@ impl Leading {
         let Some(plan) = &self.plan else { return true };
 
         // The members as they will be when all moves have ended.
-        let arrived: Vec<Member> = plan
+        let members_after_moves: Vec<Member> = plan
             .members
             .iter()
             .map(|member| Member {
@@ -77,8 +77,9 @@ impl Leading {
                 ..member.clone()
             })
             .collect();
-        let own = own.map(|own| with_inner_name(own.clone(), &plan.state_topic));
-        let assignment = share_work(&arrived, &plan.offers, own.as_ref(), work);
+        let own_offer =
+            own_offer.map(|own_offer| with_inner_name(own_offer.clone(), &plan.state_topic));
+        let assignment = share_work(&members_after_moves, &plan.offers, own_offer.as_ref(), work);
         if assignment.target != plan.target {
             return true;
         }
@@ -104,11 +105,11 @@ fn with_inner_name(offer: Offer, names: &StateTopicName) -> Offer {
 fn share_work(
     members: &[Member],
     offers: &Offers,
-    own: Option<&Offer>,
+    own_offer: Option<&Offer>,
     work: &[Work],
 ) -> Assignment {
-    match own {
-        Some(own) => assign_offered(members, offers, own, work),
+    match own_offer {
+        Some(own_offer) => assign_offered(members, offers, own_offer, work),
         None => assign::assign(members, work),
     }
 }
@@ -121,7 +122,7 @@ fn offers_by_id<'d>(members: impl Iterator<Item = &'d MemberData>, reports: &Rep
 }
 
 /// The generation before the first one, which is 1.
-const BEFORE_ALL: i32 = 0;
+const BEFORE_FIRST_GENERATION: i32 = 0;
 
 /// A member as it joined.
 struct Joined {
@@ -161,13 +162,13 @@ fn read_subscription(
     let member = Member {
         id: Arc::clone(id),
         broker_id: Some(data.broker_id).filter(|broker| *broker >= BrokerId(0)),
-        // No member can know a generation that has not begun yet. This member slept while the group
-        // became empty, was forgotten and was created again. Its claims are older than all others.
+        // No member can know a generation that has not begun yet. Such a claim is from before the
+        // group was deleted and created again, so it is older than all others.
         generation: Some(subscription.generation_id)
             .filter(|claimed| *claimed < generation)
-            .unwrap_or(BEFORE_ALL),
+            .unwrap_or(BEFORE_FIRST_GENERATION),
         owned: state_topic
-            .inside(&subscription.owned_partitions)
+            .to_process_names(&subscription.owned_partitions)
             .into_iter()
             .collect(),
     };
@@ -182,7 +183,7 @@ fn read_subscription(
 /// What the leader knows besides the subscriptions of the members.
 #[derive(Clone, Copy)]
 pub(super) struct LeaderInputs<'a> {
-    pub(super) wanted: &'a Wanted,
+    pub(super) work: &'a Wanted,
     pub(super) own_offer: Option<&'a Offer>,
     /// The generation before, if this member led that one too.
     pub(super) before: Option<&'a Leading>,
@@ -199,7 +200,7 @@ pub(super) fn lead(
     inputs: LeaderInputs<'_>,
 ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
     let LeaderInputs {
-        wanted,
+        work,
         own_offer,
         before,
         state_topic,
@@ -219,11 +220,11 @@ pub(super) fn lead(
 
     let assignment = decide(
         &mut members,
-        wanted,
+        work,
         |members, work| share_work(members, &offers, own_offer.as_ref(), work),
         before.and_then(|leading| leading.plan.as_ref()),
     );
-    let work_fingerprint = wanted.as_ref().map_or(0, |work| fingerprint(work));
+    let work_fingerprint = work.as_ref().map_or(0, |work| fingerprint(work));
     let messages = encode_assignments(
         &members,
         &assignment,
@@ -276,7 +277,7 @@ fn encode_assignments(
             members: member_data.clone(),
         };
         let envelope = ConsumerProtocolAssignment {
-            assigned_partitions: state_topic.outside(share.into_iter().flatten()),
+            assigned_partitions: state_topic.to_group_names(share.into_iter().flatten()),
             user_data: Some(paths::encode(&group, reports)?),
         };
         messages.push(SyncGroupRequestAssignment {
@@ -290,7 +291,7 @@ fn encode_assignments(
 /// Computes the assignment. While the work is unknown, all members keep their partitions.
 fn decide(
     members: &mut [Joined],
-    wanted: &Wanted,
+    work: &Wanted,
     share: impl Fn(&[Member], &[Work]) -> Assignment,
     before: Option<&Plan>,
 ) -> Assignment {
@@ -301,7 +302,7 @@ fn decide(
         members.iter().map(|joined| joined.member.clone()).collect()
     };
 
-    let Some(work) = wanted else {
+    let Some(work) = work else {
         return assign::keep(&claims(members));
     };
     let assignment = share(&claims(members), work);
@@ -376,7 +377,7 @@ impl MemberAssignment {
         let group = group.unwrap_or_default();
 
         Ok(Self {
-            partitions: state_topic.inside(&envelope.assigned_partitions),
+            partitions: state_topic.to_process_names(&envelope.assigned_partitions),
             work_fingerprint: group.work_fingerprint.cast_unsigned(),
             awaited: group.awaited,
             moving: group.moving,
@@ -401,7 +402,7 @@ mod tests {
         before: Option<&Leading>,
     ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
         let inputs = LeaderInputs {
-            wanted,
+            work: wanted,
             own_offer: None,
             before,
             state_topic: &named(),
@@ -460,10 +461,10 @@ mod tests {
     #[test]
     fn the_group_sees_the_state_topic_by_its_real_name() {
         let tps = [(STATE_TOPIC, 3), ("t", 1)].map(|(t, p)| TopicPartition::new(t, p));
-        let outside = named().outside(&tps);
+        let outside = named().to_group_names(&tps);
         let names: Vec<&str> = outside.iter().map(|one| &*one.topic).collect();
         assert_eq!(names, ["states", "t"]);
-        assert_eq!(named().inside(&outside), BTreeSet::from(tps));
+        assert_eq!(named().to_process_names(&outside), BTreeSet::from(tps));
     }
 
     #[test]

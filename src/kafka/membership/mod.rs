@@ -20,10 +20,10 @@
 //!   other process still lives, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its
 //!   next heartbeat, at most a third of the session later. Two living processes with one id are an
 //!   operator's mistake: the second one does not join while the first one answers at its listener.
-//! - **The leader follows the leaders.** One member leads the group and computes the assignment
-//!   ([`truemirror_domain::assign`]). It joins again when partitions or their leaders have changed
-//!   so that another assignment is better. After a restart it is still the leader, and the
-//!   coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment
+//! - **Assignments follow partition leaders.** One member leads the group and computes the
+//!   assignment ([`truemirror_domain::assign`]). It joins again when partitions or their leaders
+//!   have changed so that another assignment is better. After a restart it is still the leader, and
+//!   the coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment
 //!   contains a fingerprint of the work, which shows whether anything has changed since. Brokers
 //!   before 3.2 do not tell a restarted member that it leads. It then joins a second time, and the
 //!   broker asks all members to join.
@@ -56,8 +56,8 @@ use truemirror_wire::schema::Request;
 
 use self::calls::{CallError, Calls, Claim, MemberError};
 use self::contact::MOVING_INTERVAL;
+use self::holdings::{Continuity, Holdings, Mailbox};
 pub use self::holdings::{GroupHandle, Identity, Membership};
-use self::holdings::{Holdings, Mailbox};
 use self::leading::{LeaderInputs, Leading, MemberAssignment};
 pub use self::lease::{Lease, boot_time};
 use self::offering::Offering;
@@ -78,9 +78,10 @@ const NAMES_LEADER: i16 = 9;
 pub struct GroupMember {
     options: GroupOptions,
     calls: Calls,
-    wanted: watch::Receiver<Wanted>,
-    /// False when the sender of `wanted` is gone, so that no news can come.
-    wanted_open: bool,
+    /// The partitions that need an owner.
+    work: watch::Receiver<Wanted>,
+    /// False when the sender of `work` is gone.
+    work_may_change: bool,
     holdings: Holdings,
     mailbox: Arc<Mailbox>,
     lease: Lease,
@@ -88,8 +89,7 @@ pub struct GroupMember {
     member_id: Arc<str>,
     /// The generation of the last assignment; -1 before the first.
     generation: i32,
-    /// False if we may have missed a generation since the last assignment.
-    continuous: bool,
+    continuity: Continuity,
     /// True if other members wait until we join again, mostly because they get partitions that we
     /// release.
     awaited: bool,
@@ -120,11 +120,11 @@ impl Drop for GroupMember {
 
 impl GroupMember {
     /// Returns a member that has not joined yet, and a handle for the tasks that do its work. The
-    /// member reads `wanted` only if it leads.
+    /// member reads `work` only if it leads.
     pub fn new(
         cluster: Cluster,
         options: GroupOptions,
-        wanted: watch::Receiver<Wanted>,
+        work: watch::Receiver<Wanted>,
     ) -> (Self, GroupHandle) {
         let (holdings, mailbox, membership) = Holdings::new();
         mailbox.set_config_fingerprint(options.identity.config_fingerprint);
@@ -140,14 +140,14 @@ impl GroupMember {
         let member = Self {
             calls: Calls::new(cluster, &options),
             options,
-            wanted,
-            wanted_open: true,
+            work,
+            work_may_change: true,
             holdings,
             mailbox,
             lease,
             member_id: "".into(),
             generation: -1,
-            continuous: true,
+            continuity: Continuity::Unbroken,
             awaited: false,
             give_up_by: None,
             heartbeat_due: now,
@@ -182,7 +182,7 @@ impl GroupMember {
             Err(_) => {
                 // Another member may own our partitions now.
                 self.lease.close();
-                self.holdings.assigned(Default::default(), false);
+                self.holdings.assign(Default::default(), Continuity::Broken);
                 self.holdings.publish(|membership| membership.leads = false);
             }
         }
@@ -211,7 +211,7 @@ impl GroupMember {
                     self.pause(self.failures.saturating_sub(1)).await;
                 }
                 Err(MemberError::Retry(error)) => {
-                    self.failed(&error);
+                    self.note_failure(&error);
                     self.pause(self.failures).await;
                 }
             }
@@ -228,7 +228,7 @@ impl GroupMember {
     async fn join(&mut self, reason: &str) -> Result<(Connection, JoinGroupResponse), MemberError> {
         loop {
             let connection = self.calls.connection(Lane::Group).await;
-            let connection = connection.map_err(|error| self.lost(error))?;
+            let connection = connection.map_err(|error| self.on_coordinator_lost(error))?;
             let claim = Claim {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
@@ -249,8 +249,8 @@ impl GroupMember {
                     self.member_id = Arc::clone(&response.member_id);
                     let version = connection.version_of::<JoinGroupRequest>();
                     let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
-                    // The leader must join again to lead the next generation. For other members
-                    // nothing changes.
+                    // An older coordinator does not tell a restarted member that it leads. So a
+                    // member with a new id joins once more, which changes nothing for the others.
                     if !is_new || names_leader || response.leader == response.member_id {
                         return Ok((connection, response));
                     }
@@ -260,7 +260,7 @@ impl GroupMember {
                 ErrorCode::MEMBER_ID_REQUIRED if self.member_id != response.member_id => {
                     self.member_id = response.member_id;
                 }
-                code => return Err(self.refused(JoinGroupRequest::NAME, code)),
+                code => return Err(self.on_refusal(JoinGroupRequest::NAME, code)),
             }
         }
     }
@@ -272,9 +272,9 @@ impl GroupMember {
     ) -> Result<(), MemberError> {
         let generation = joined.generation_id;
         let leads = joined.leader == joined.member_id;
-        let (decided, assignments) = if leads && !joined.skip_assignment {
-            let (decided, assignments) = self.compute_assignments(&joined).await?;
-            (Some(decided), assignments)
+        let (computed, assignments) = if leads && !joined.skip_assignment {
+            let (computed, assignments) = self.compute_assignments(&joined).await?;
+            (Some(computed), assignments)
         } else {
             (None, Vec::new())
         };
@@ -289,20 +289,21 @@ impl GroupMember {
             .await_with_heartbeats(connection, pending, generation)
             .await?;
         if let Err(code) = response.error_code.ok() {
-            return Err(self.refused(SyncGroupRequest::NAME, code));
+            return Err(self.on_refusal(SyncGroupRequest::NAME, code));
         }
 
-        let given = MemberAssignment::read(response.assignment, &self.options.state_topic)
+        let assignment = MemberAssignment::read(response.assignment, &self.options.state_topic)
             .map_err(CallError::from)?;
-        let inherited = || Leading::inherited(given.work_fingerprint);
-        self.leading = leads.then(|| decided.unwrap_or_else(inherited));
+        let inherited = || Leading::inherited(assignment.work_fingerprint);
+        self.leading = leads.then(|| computed.unwrap_or_else(inherited));
         self.count_unowned();
-        self.work_check_spacing = check_spacing(given.members.len(), given.partitions.len());
+        self.work_check_spacing =
+            check_spacing(assignment.members.len(), assignment.partitions.len());
         self.schedule_work_check();
 
         // The new membership is published before the lease opens, so that no decision uses the old
         // one.
-        self.put_in_force(generation, given);
+        self.put_in_force(generation, assignment);
         self.lease.open(sent);
         Ok(())
     }
@@ -313,10 +314,10 @@ impl GroupMember {
     ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), CallError> {
         self.wait_for_work().await;
 
-        let wanted = self.wanted.borrow_and_update().clone();
+        let work = self.work.borrow_and_update().clone();
         let offer = self.mailbox.offer();
         let inputs = LeaderInputs {
-            wanted: &wanted,
+            work: &work,
             own_offer: offer.as_deref(),
             before: self.leading.as_ref(),
             state_topic: &self.options.state_topic,
@@ -332,42 +333,43 @@ impl GroupMember {
     /// work. Without the wait, the partitions that it had before its restart would have no owner
     /// until the next generation.
     async fn wait_for_work(&mut self) {
-        if self.wanted_open {
-            let known = self.wanted.wait_for(Option::is_some);
+        if self.work_may_change {
+            let known = self.work.wait_for(Option::is_some);
             // The result does not matter: after the wait, the leader uses what is known.
             timeout(self.calls.work_timeout(), known).await.ok();
         }
     }
 
     /// Puts an assignment in force, and publishes it.
-    fn put_in_force(&mut self, generation: i32, given: MemberAssignment) {
+    fn put_in_force(&mut self, generation: i32, assignment: MemberAssignment) {
         let leads = self.leading.is_some();
-        let us = &self.options.identity;
-        let known_as = given
+        let own_identity = &self.options.identity;
+        let known_as = assignment
             .members
             .iter()
-            .find(|member| member.sidecar_id == us.sidecar_id);
+            .find(|member| member.sidecar_id == own_identity.sidecar_id);
         // The group may know our place with old data, such as the address before a restart. Then we
         // join again to tell the others.
-        let is_outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
-        let needs_leaders = given
+        let is_outdated =
+            self.generation < 0 && known_as.is_some_and(|known| known != own_identity);
+        let needs_leaders = assignment
             .members
             .iter()
             .any(|member| member.broker_id.is_some());
 
-        self.take_offers(given.offers, needs_leaders);
-        self.holdings.assigned(given.partitions, self.continuous);
-        self.awaited = given.awaited || is_outdated;
+        self.take_offers(assignment.offers, needs_leaders);
+        self.holdings.assign(assignment.partitions, self.continuity);
+        self.awaited = assignment.awaited || is_outdated;
 
         // Members that release partitions join again within this time.
         let release_time = self.options.give_up_timeout + MOVING_INTERVAL * 4;
-        self.moving_until = given.moving.then(|| Instant::now() + release_time);
-        if given.moving {
+        self.moving_until = assignment.moving.then(|| Instant::now() + release_time);
+        if assignment.moving {
             self.schedule_heartbeat();
         }
 
         self.generation = generation;
-        self.continuous = true;
+        self.continuity = Continuity::Unbroken;
 
         // The time to release partitions runs from the first generation that revoked one.
         let giving_up = self.holdings.is_giving_up();
@@ -380,15 +382,15 @@ impl GroupMember {
         self.holdings.publish(|membership| {
             membership.generation = generation;
             membership.leads = leads;
-            membership.members = given.members;
+            membership.members = assignment.members;
         });
 
-        self.succeeded();
+        self.note_success();
         info!(
             group = %self.options.group_id,
             generation,
             leads,
-            held = self.holdings.held(),
+            held = self.holdings.held_count(),
             giving_up,
             "partitions assigned"
         );
@@ -407,30 +409,31 @@ impl GroupMember {
             }
 
             tokio::select! {
-                () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
-                () = self.mailbox.given_up.notified() => {}
-                () = self.mailbox.reconfigured.notified() => {
-                    self.options.identity.config_fingerprint = self.mailbox.config_fingerprint();
-                    return Ok("the configuration has changed");
-                }
-                () = until(self.give_up_by) => self.force_release(),
-                () = until(self.work_check_due) => {
-                    if self.needs_rebalance() {
-                        return Ok("the work or its leaders have changed");
-                    }
-                }
-                () = self.mailbox.offered.notified() => self.schedule_work_check(),
-                changed = self.wanted.changed(), if self.wanted_open => {
-                    self.wanted_open = changed.is_ok();
-                    self.schedule_work_check();
-                }
-            }
+                            () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
+                            () = self.mailbox.given_up.notified() => {}
+                            () = self.mailbox.reconfigured.notified() => {
+                                self.options.identity.config_fingerprint = self.mailbox.config_fingerprint();
+                                return Ok("the configuration has changed");
+                            }
+                            () = until(self.give_up_by) => self.force_release(),
+                            () = until(self.work_check_due) => {
+                                if self.needs_rebalance() {
+                                    return Ok("the work or its leaders have changed");
+                                }
+                            }
+                            () = self.mailbox.offered.notified() => self.schedule_work_check(),
+            changed = self.work.changed(), if self.work_may_change => {
+                                self.work_may_change = changed.is_ok();
+                                self.schedule_work_check();
+                            }
+                        }
         }
     }
 
     /// Releases all partitions within the usual time, and leaves the group.
     async fn leave(&mut self) {
-        self.holdings.assigned(Default::default(), true);
+        self.holdings
+            .assign(Default::default(), Continuity::Unbroken);
         self.holdings.publish(|membership| membership.leads = false);
 
         let deadline = Instant::now() + self.options.give_up_timeout;
@@ -481,8 +484,8 @@ impl GroupMember {
 
     /// Publishes how many partitions have no owner. Only the leader knows this number.
     fn count_unowned(&self) {
-        let wanted = self.wanted.borrow();
-        let unowned = match (&self.leading, &*wanted) {
+        let work = self.work.borrow();
+        let unowned = match (&self.leading, &*work) {
             (Some(leading), Some(work)) => leading.unowned(work),
             _ => 0,
         };
@@ -502,15 +505,15 @@ impl GroupMember {
             return true;
         }
 
-        let wanted = self.wanted.borrow_and_update().clone();
-        let (Some(leading), Some(work)) = (&mut self.leading, wanted) else {
+        let work = self.work.borrow_and_update().clone();
+        let (Some(leading), Some(work)) = (&mut self.leading, work) else {
             return false;
         };
         leading.wants_another(&work, self.mailbox.offer().as_deref())
     }
 
     fn force_release(&mut self) {
-        let forced = self.holdings.force();
+        let forced = self.holdings.release_all_revoking();
         if let Some(example) = forced.first() {
             warn!(
                 partitions = forced.len(),

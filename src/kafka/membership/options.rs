@@ -72,7 +72,7 @@ impl StateTopicName {
     }
 
     /// Converts partitions to the names that the group uses.
-    pub(super) fn outside<'a>(
+    pub(super) fn to_group_names<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Vec<TopicPartitions> {
@@ -84,7 +84,7 @@ impl StateTopicName {
     }
 
     /// Converts partitions of the group to the names that this process uses.
-    pub(super) fn inside(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
+    pub(super) fn to_process_names(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
         let with_inner_name = |tp: TopicPartition| TopicPartition {
             topic: self.swapped(&tp.topic),
             partition: tp.partition,

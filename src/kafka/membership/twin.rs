@@ -30,14 +30,15 @@ impl GroupMember {
             .await
             .ok()?;
 
-        let us = &self.options.identity;
+        let own_identity = &self.options.identity;
         let mut members = response.groups.into_iter().flat_map(|group| group.members);
-        let known =
-            members.find(|member| member.group_instance_id.as_deref() == Some(&*us.sidecar_id))?;
+        let known = members.find(|member| {
+            member.group_instance_id.as_deref() == Some(&*own_identity.sidecar_id)
+        })?;
         let subscription: ConsumerProtocolSubscription = decode(known.member_metadata).ok()?;
         let data: MemberData = decode(subscription.user_data?).ok()?;
         let address = Identity::from_data(data).advertised;
-        if address == us.advertised {
+        if address == own_identity.advertised {
             return None;
         }
 
@@ -51,7 +52,7 @@ impl GroupMember {
 
         // Another process may have the port now. Version 0.1 does not name its group.
         let response = response.ok()?;
-        let is_twin = response.answering.as_ref() == Some(&us.sidecar_id)
+        let is_twin = response.answering.as_ref() == Some(&own_identity.sidecar_id)
             && response
                 .group_id
                 .is_none_or(|id| id == self.options.group_id);

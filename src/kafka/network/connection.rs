@@ -1,6 +1,6 @@
 //! One connection to one broker. Requests go out in the order of the calls, and answers come back
 //! in that order. Every request has a deadline. A broken connection is poisoned with the reason and
-//! never used again, because the broker may or may not have done the requests on it. Must not
+//! never used again, because the broker may or may not have executed the requests on it. Must not
 //! reconnect, retry or interpret the requests.
 //!
 //! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame
@@ -75,13 +75,13 @@ const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
     change: Option<ResponseChange>,
-    outcome: Outcome<R::Response>,
+    outcome: Queued<R::Response>,
     /// Keeps the connection open until the response arrives.
     _connection: Arc<Handle>,
 }
 
 /// The channel for the response, or why the request was not queued.
-type Outcome<T> = Result<oneshot::Receiver<Result<T, RequestError>>, RequestError>;
+type Queued<T> = Result<oneshot::Receiver<Result<T, RequestError>>, RequestError>;
 
 impl<R: Request> fmt::Debug for Pending<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,7 +115,7 @@ impl<R: Request> Future for Pending<R> {
     }
 }
 
-/// The versions that a broker supports, by API key.
+/// The lowest and the highest version that a broker supports, by API key.
 type Versions = BTreeMap<i16, (i16, i16)>;
 
 struct Handle {
@@ -230,8 +230,14 @@ impl Connection {
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
-        let highest = *R::VERSIONS.end();
-        self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
+        let max_version = *R::VERSIONS.end();
+        self.enqueue_in(
+            Purpose::Usual,
+            request,
+            max_version,
+            timeout,
+            expected_bytes,
+        )
     }
 
     /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic
@@ -242,7 +248,7 @@ impl Connection {
         by_name: bool,
         timeout: Duration,
     ) -> Pending<FetchRequest> {
-        let highest = if by_name {
+        let max_version = if by_name {
             LAST_BY_NAME
         } else {
             LAST_FOR_CONSUMERS
@@ -253,14 +259,20 @@ impl Connection {
         // announced length is reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
-        self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
+        self.enqueue_in(
+            Purpose::Usual,
+            request,
+            max_version,
+            timeout,
+            expected_bytes,
+        )
     }
 
     fn enqueue_in<R: Request>(
         &self,
         purpose: Purpose,
         request: &R,
-        highest: i16,
+        max_version: i16,
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
@@ -271,7 +283,7 @@ impl Connection {
             .version_of::<R>()
             .map_err(RequestError::from)
             .and_then(|version| {
-                let version = version.min(highest);
+                let version = version.min(max_version);
                 let decode = decode_response::<R>;
                 self.handle
                     .enqueue(purpose, request, version, timeout, expected_bytes, decode)
@@ -289,10 +301,16 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        let highest = *R::VERSIONS.end();
+        let max_version = *R::VERSIONS.end();
         let expected_bytes = self.handle.options.expected_bytes;
-        self.enqueue_in(Purpose::Login, request, highest, timeout, expected_bytes)
-            .await
+        self.enqueue_in(
+            Purpose::Login,
+            request,
+            max_version,
+            timeout,
+            expected_bytes,
+        )
+        .await
     }
 
     /// Holds back all requests except those of a login, until the returned guard is dropped. Then
@@ -383,7 +401,7 @@ impl Connection {
         let oldest = state.waiters.front();
         oldest.map_or(Duration::ZERO, |waiter| {
             let time_left = waiter.deadline.saturating_duration_since(Instant::now());
-            waiter.after.saturating_sub(time_left)
+            waiter.time_limit.saturating_sub(time_left)
         })
     }
 
@@ -475,7 +493,7 @@ enum Purpose {
 }
 
 impl Handle {
-    fn pending<R: Request>(self: &Arc<Self>, outcome: Outcome<R::Response>) -> Pending<R> {
+    fn pending<R: Request>(self: &Arc<Self>, outcome: Queued<R::Response>) -> Pending<R> {
         Pending {
             change: None,
             outcome,
@@ -491,7 +509,7 @@ impl Handle {
         timeout: Duration,
         expected_bytes: usize,
         decode: fn(i16, &mut Reader) -> Result<R::Response, DecodeError>,
-    ) -> Outcome<R::Response> {
+    ) -> Queued<R::Response> {
         let api = R::NAME;
         let unencodable = |source| RequestError::Encode { api, source };
         let encoded = RequestFrame::encode(request, version, &self.options.client_id);
@@ -533,7 +551,7 @@ impl Handle {
         let waiter = Waiter {
             correlation_id,
             api,
-            after: timeout,
+            time_limit: timeout,
             deadline,
             expected_bytes,
             max_frame_bytes: match purpose {

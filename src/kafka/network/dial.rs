@@ -32,7 +32,7 @@ pub struct Secured {
     /// [`Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
     has_iam: bool,
-    /// The options of a cluster are released, and have no field for this.
+    /// The view belongs to a cluster, but the released `ClusterOptions` cannot get another field.
     pub(crate) view: Arc<View>,
 }
 
@@ -99,6 +99,7 @@ impl Secured {
     #[doc(hidden)]
     pub fn principal(&self) -> Option<String> {
         let configured = self.principal.as_deref().unwrap_or("User:ANONYMOUS");
+        // `User:<...>` is a placeholder for a name that the configuration does not have.
         if !configured.starts_with("User:<") {
             return Some(configured.to_owned());
         }
@@ -139,7 +140,7 @@ impl Secured {
     ) -> Result<Connection, ConnectError> {
         let connection = Connection::establish(stream, &address.to_string(), options, tasks, limit)
             .await
-            .map_err(|source| self.setup(address, source))?;
+            .map_err(|source| self.setup_error(address, source))?;
 
         if let Some(login) = &self.login {
             log_in(login, &connection, limit, tasks)
@@ -155,7 +156,9 @@ impl Secured {
         Ok(connection.with_view(&self.view))
     }
 
-    fn setup(&self, address: &Address, source: RequestError) -> ConnectError {
+    /// A TLS error can show only at the first request. It is then reported in place of the lost
+    /// connection.
+    fn setup_error(&self, address: &Address, source: RequestError) -> ConnectError {
         if let Some(LostReason::Io(error)) = source.lost_reason()
             && let Some(source) = self.tls.as_ref().and_then(|tls| tls.later(error))
         {

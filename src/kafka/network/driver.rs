@@ -55,7 +55,7 @@ pub(super) struct Waiter {
     pub(super) correlation_id: i32,
     pub(super) api: &'static str,
     /// The time limit that the caller gave. The deadline is later if the broker asks for pauses.
-    pub(super) after: Duration,
+    pub(super) time_limit: Duration,
     pub(super) deadline: Instant,
     pub(super) expected_bytes: usize,
     /// The largest response that is accepted.
@@ -70,7 +70,7 @@ pub(super) struct Held {
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct LinkState {
     /// Why the connection is poisoned; `None` while it is usable.
     pub(super) lost: Option<Arc<LostReason>>,
     pub(super) waiters: VecDeque<Waiter>,
@@ -84,7 +84,7 @@ pub(super) struct State {
 /// The state that the handles and the task of a connection share.
 #[derive(Default)]
 pub(super) struct Link {
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
     /// The earliest deadline may have changed.
     pub(super) deadlines_changed: Notify,
     /// A handle asks the task to close the connection.
@@ -94,7 +94,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, LinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -127,7 +127,7 @@ impl Link {
             let error = if timed_out && waiter.deadline <= now {
                 RequestError::TimedOut {
                     api,
-                    after: waiter.after,
+                    after: waiter.time_limit,
                 }
             } else {
                 RequestError::Lost {
@@ -147,7 +147,7 @@ impl Link {
         match next {
             Some(waiter) if waiter.deadline <= now => Err(LostReason::TimedOut {
                 api: waiter.api,
-                after: waiter.after,
+                after: waiter.time_limit,
             }),
             next => Ok(next.map(|waiter| waiter.deadline)),
         }

@@ -38,7 +38,7 @@ pub enum LostReason {
     /// The broker sent a frame with an invalid length.
     #[error("invalid frame length")]
     Length(#[source] FrameLengthError),
-    /// The other side speaks another protocol.
+    /// The peer speaks another protocol.
     #[error("the answer is in {0}")]
     OtherProtocol(&'static str),
     /// A response came that belongs to no request, or not to the next one.
@@ -111,7 +111,7 @@ pub enum RequestError {
         /// Its time limit.
         after: Duration,
     },
-    /// Both sides support no common version. Nothing was sent.
+    /// The broker and truemirror support no common version. Nothing was sent.
     #[error(transparent)]
     UnsupportedVersion(#[from] UnsupportedVersion),
     /// The response cannot be decoded.
@@ -149,7 +149,7 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// True if the broker may have done the request. False if the request was certainly not sent.
+    /// True if the broker may have executed the request. False if it was certainly not sent.
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Self::Lost { .. } | Self::TimedOut { .. } | Self::Decode { .. } => true,
@@ -223,7 +223,7 @@ pub enum ConnectError {
         #[source]
         source: RequestError,
     },
-    /// The broker does not answer in TLS.
+    /// The TLS handshake failed.
     #[error("no TLS connection to {address}")]
     Tls {
         /// The address of the broker.
@@ -334,7 +334,7 @@ pub enum LoginError {
         mechanism: Mechanism,
         /// The user name.
         user: String,
-        /// The broker's message, with the text that joins it to ours.
+        /// The broker's message or error code, as ` (message)` or ` with CODE`.
         words: String,
     },
     /// The last login was refused a moment ago. The next one waits, so that the broker does not
@@ -369,11 +369,11 @@ pub enum LoginError {
 impl LoginError {
     /// True if another try at the same broker with the same secret would fail again.
     pub(crate) fn is_refusal(&self) -> bool {
-        self.is_of_secret() || matches!(self, Self::NotAsked | Self::Mechanism { .. })
+        self.blames_secret() || matches!(self, Self::NotAsked | Self::Mechanism { .. })
     }
 
     /// True if the secret may be wrong. More tries with it could lock the account.
-    pub(crate) fn is_of_secret(&self) -> bool {
+    pub(crate) fn blames_secret(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Scram { .. })
     }
 }
@@ -429,7 +429,7 @@ pub enum TokenError {
         endpoint: String,
         /// The HTTP status.
         status: StatusCode,
-        /// Its error code, with the text that joins it to ours.
+        /// The endpoint's error code as ` (code)`, or an empty text.
         words: String,
     },
     /// The command gave no token.
@@ -483,7 +483,8 @@ impl TokenError {
     }
 }
 
-/// True for errors that are retriable after a moment, or at another broker.
+/// True for the errors of a partition's leader that a retry may overcome: after a moment, or at a
+/// new leader.
 pub fn may_pass(code: ErrorCode) -> bool {
     [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -89,7 +89,8 @@ pub async fn cluster_id_of(
 /// The state of one connection.
 #[derive(Default)]
 struct Slot {
-    open: Mutex<Option<(Address, Connection)>>,
+    /// The connection, and the address to which it leads.
+    established: Mutex<Option<(Address, Connection)>>,
     /// The number of finished attempts. A caller that waited for the attempt of another caller
     /// takes its result.
     attempts: AtomicU64,
@@ -127,20 +128,22 @@ impl Dialing {
 }
 
 impl Slot {
-    fn open(&self) -> MutexGuard<'_, Option<(Address, Connection)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn established(&self) -> MutexGuard<'_, Option<(Address, Connection)>> {
+        self.established
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The connection, if it is usable.
     fn usable(&self) -> Option<Connection> {
-        let open = self.open();
-        let (_, connection) = open.as_ref()?;
+        let established = self.established();
+        let (_, connection) = established.as_ref()?;
         connection.is_usable().then(|| connection.clone())
     }
 
     /// Closes the connection if it leads to another address than `address`.
     fn close_unless_at(&self, address: &Address) {
-        if let Some((_, connection)) = self.open().take_if(|(at, _)| at != address) {
+        if let Some((_, connection)) = self.established().take_if(|(at, _)| at != address) {
             debug!(peer = connection.peer(), %address, "broker has moved, connection closed");
             connection.close();
         }
@@ -172,8 +175,8 @@ impl Pool {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the connection of `key`, if it is open.
-    pub(crate) fn open(&self, key: Key) -> Option<Connection> {
+    /// Returns the connection of `key` if it is usable. Never connects.
+    pub(crate) fn usable(&self, key: Key) -> Option<Connection> {
         let slot = self.slots().get(&key).map(Arc::clone)?;
         slot.usable()
     }
@@ -216,7 +219,7 @@ impl Pool {
         let dialed = self.dial(address).await;
         match &dialed {
             Ok(connection) => {
-                *slot.open() = Some((address.clone(), connection.clone()));
+                *slot.established() = Some((address.clone(), connection.clone()));
                 dialing.note_success();
             }
             Err(error) => dialing.note_failure(address, error, self.options.backoff),
@@ -239,24 +242,36 @@ impl Pool {
             .establish(stream, address, options, &self.tasks, limit)
             .await?;
 
-        // Another cluster may answer at an address that a broker advertises. It may have topics of
-        // the same names.
-        if let Some(expected) = self.options.cluster_id.get() {
-            let found = cluster_id_of(&connection, limit).await;
-            let found = found.map_err(|source| ConnectError::Setup {
-                address: address.clone(),
-                source,
-            })?;
-            if found.as_ref() != Some(expected) {
-                connection.close();
-                return Err(ConnectError::AnotherCluster {
-                    address: address.clone(),
-                    expected: Arc::clone(expected),
-                    found: found.unwrap_or_else(|| "none".into()),
-                });
-            }
-        }
+        self.check_cluster_id(&connection, address).await?;
         Ok(connection)
+    }
+
+    /// Another cluster may answer at an address that a broker advertises, and it may have topics of
+    /// the same names. So a new connection must show the id of our cluster, once that is known.
+    async fn check_cluster_id(
+        &self,
+        connection: &Connection,
+        address: &Address,
+    ) -> Result<(), ConnectError> {
+        let Some(expected) = self.options.cluster_id.get() else {
+            return Ok(());
+        };
+
+        let response = cluster_id_of(connection, self.options.setup_timeout).await;
+        let cluster_id = response.map_err(|source| ConnectError::Setup {
+            address: address.clone(),
+            source,
+        })?;
+        if cluster_id.as_ref() == Some(expected) {
+            return Ok(());
+        }
+
+        connection.close();
+        Err(ConnectError::AnotherCluster {
+            address: address.clone(),
+            expected: Arc::clone(expected),
+            found: cluster_id.unwrap_or_else(|| "none".into()),
+        })
     }
 
     /// Closes the connections to brokers that have a new address. Another broker may listen at the
@@ -274,14 +289,14 @@ impl Pool {
     /// Closes the connections to an address. Their requests end at once.
     pub(crate) fn close_at(&self, address: &Address) {
         for slot in self.slots().values() {
-            if let Some((_, connection)) = slot.open().take_if(|(at, _)| at == address) {
+            if let Some((_, connection)) = slot.established().take_if(|(at, _)| at == address) {
                 connection.close();
             }
         }
     }
 
     /// True while a connection is being made, or a request has waited for longer than `limit`.
-    pub(crate) fn has_wait(&self, limit: Duration) -> bool {
+    pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
         self.slots().values().any(|slot| {
             slot.dialing.try_lock().is_err()
                 || slot
@@ -293,7 +308,7 @@ impl Pool {
     /// Closes every connection.
     pub(crate) fn close(&self) {
         for (_, slot) in self.slots().drain() {
-            if let Some((_, connection)) = slot.open().take() {
+            if let Some((_, connection)) = slot.established().take() {
                 connection.close();
             }
         }

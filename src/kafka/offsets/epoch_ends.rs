@@ -17,8 +17,11 @@ use crate::cluster::{Cluster, Lane};
 #[derive(Debug)]
 pub struct EpochQuery {
     pub partition: TopicPartition,
-    /// The leader and its epoch. The broker refuses the request under any other epoch.
-    pub leader: (BrokerId, LeaderEpoch),
+    pub leader: BrokerId,
+    /// The broker refuses the request if it leads in another epoch. [`LeaderEpoch::NONE`] checks
+    /// nothing.
+    pub current_leader_epoch: LeaderEpoch,
+    /// The epoch whose end is requested.
     pub epoch: LeaderEpoch,
 }
 
@@ -28,21 +31,24 @@ pub struct EpochQuery {
 pub async fn epoch_ends(
     cluster: &Cluster,
     queries: &[EpochQuery],
-    limit: Duration,
+    time_limit: Duration,
 ) -> BTreeMap<TopicPartition, (LeaderEpoch, i64)> {
     let mut by_leader: BTreeMap<BrokerId, Vec<&EpochQuery>> = BTreeMap::new();
     for query in queries {
-        by_leader.entry(query.leader.0).or_default().push(query);
+        by_leader.entry(query.leader).or_default().push(query);
     }
 
     let mut calls = Vec::new();
     for (leader, queries) in by_leader {
-        let response = call(cluster, leader, request(&queries), limit);
-        calls.push(timeout(limit, response));
+        let response = ask_leader(cluster, leader, build_request(&queries), time_limit);
+        // The outer limit also covers the time to connect.
+        calls.push(timeout(time_limit, response));
     }
 
+    let outcomes = join_all(calls).await.into_iter();
+    let responses = outcomes.filter_map(|outcome| outcome.ok().flatten());
+
     let mut ends = BTreeMap::new();
-    let responses = join_all(calls).await.into_iter().flatten().flatten();
     for topic in responses.flat_map(|response| response.topics) {
         for end in topic.partitions {
             if end.error_code.is_none() && end.end_offset >= 0 {
@@ -54,11 +60,11 @@ pub async fn epoch_ends(
     ends
 }
 
-fn request(queries: &[&EpochQuery]) -> OffsetForLeaderEpochRequest {
+fn build_request(queries: &[&EpochQuery]) -> OffsetForLeaderEpochRequest {
     let partitions = queries.iter().map(|query| {
         let partition = OffsetForLeaderPartition {
             partition: query.partition.partition,
-            current_leader_epoch: query.leader.1,
+            current_leader_epoch: query.current_leader_epoch,
             leader_epoch: query.epoch,
         };
         (&query.partition, partition)
@@ -72,12 +78,12 @@ fn request(queries: &[&EpochQuery]) -> OffsetForLeaderEpochRequest {
     }
 }
 
-async fn call(
+async fn ask_leader(
     cluster: &Cluster,
     leader: BrokerId,
     request: OffsetForLeaderEpochRequest,
-    limit: Duration,
+    time_limit: Duration,
 ) -> Option<OffsetForLeaderEpochResponse> {
     let connection = cluster.broker(leader, Lane::Control).await.ok()?;
-    connection.call(&request, limit).await.ok()
+    connection.call(&request, time_limit).await.ok()
 }

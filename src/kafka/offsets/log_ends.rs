@@ -1,8 +1,8 @@
 //! Reads where logs start and end, with one request for each leader and kind of offset. Must not
 //! retry, nor interpret the offsets.
 //!
-//! The caller names the kinds, and the broker reads them in this order. Several proofs depend on
-//! it: a later offset is not older.
+//! The caller names the kinds, and the broker reads them in this order. Callers depend on that: the
+//! offset of a later kind was not read before that of an earlier kind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,16 +22,24 @@ use crate::network::errors::{ConnectError, RequestError};
 pub enum EndsError {
     #[error("the partition has no leader at the {0}")]
     NoLeader(Side),
-    #[error("{0} broker {1} does not respond")]
-    Connect(Side, BrokerId, #[source] ConnectError),
-    #[error("{0} broker {1} does not respond")]
-    Request(Side, BrokerId, #[source] RequestError),
+    #[error("{side} broker {broker} does not respond")]
+    Connect {
+        side: Side,
+        broker: BrokerId,
+        source: ConnectError,
+    },
+    #[error("{side} broker {broker} does not respond")]
+    Request {
+        side: Side,
+        broker: BrokerId,
+        source: RequestError,
+    },
     #[error(transparent)]
     Partition(#[from] PartitionError),
 }
 
 /// An offset for each kind.
-pub type Found<const N: usize> = Result<[i64; N], EndsError>;
+pub type EndsResult<const N: usize> = Result<[i64; N], EndsError>;
 
 /// A partition with the leader epoch that the caller knows, so that a former leader refuses.
 /// [`LeaderEpoch::NONE`] checks nothing.
@@ -52,7 +60,7 @@ pub fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> BTreeMap<Broker
     partitions_by_leader
 }
 
-/// A question for some kinds of offsets, which can be put for any partitions of a cluster.
+/// Reads some kinds of offsets, for any partitions of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnds<'c, const N: usize> {
     route: Route<'c>,
@@ -75,7 +83,7 @@ impl<'c, const N: usize> LogEnds<'c, N> {
     }
 
     /// The ends of each partition at its leader.
-    pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, Found<N>> {
+    pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, EndsResult<N>> {
         let rows = rows_at_leaders(&self.route, &self.kinds, names).await;
 
         let mut ends = BTreeMap::new();
@@ -86,7 +94,7 @@ impl<'c, const N: usize> LogEnds<'c, N> {
     }
 
     /// The ends of one partition at its leader.
-    pub async fn of(self, name: &TopicPartition) -> Found<N> {
+    pub async fn of(self, name: &TopicPartition) -> EndsResult<N> {
         let cluster = self.route.cluster;
         let no_leader = EndsError::NoLeader(cluster.side());
         let (leader, epoch) = cluster.leader(name).ok_or(no_leader)?;
@@ -94,13 +102,13 @@ impl<'c, const N: usize> LogEnds<'c, N> {
     }
 
     /// The ends of one log that `broker` leads.
-    pub async fn one_at(self, broker: BrokerId, partition: InEpoch) -> Found<N> {
+    pub async fn one_at(self, broker: BrokerId, partition: InEpoch) -> EndsResult<N> {
         let ends = self.at(broker, &[partition]).await.pop();
         ends.ok_or(PartitionError::LeftOut)?
     }
 
     /// The ends of the logs that `broker` leads, in the order of `partitions`.
-    pub async fn at(self, broker: BrokerId, partitions: &[InEpoch]) -> Vec<Found<N>> {
+    pub async fn at(self, broker: BrokerId, partitions: &[InEpoch]) -> Vec<EndsResult<N>> {
         let rows = rows_at(&self.route, broker, &self.kinds, partitions).await;
         rows.into_iter().map(into_array).collect()
     }
@@ -118,7 +126,7 @@ struct Route<'c> {
 /// kinds, and are compiled once.
 type Row = Result<Vec<i64>, EndsError>;
 
-fn into_array<const N: usize>(row: Row) -> Found<N> {
+fn into_array<const N: usize>(row: Row) -> EndsResult<N> {
     Ok(row?.try_into().or(Err(PartitionError::LeftOut))?)
 }
 
@@ -171,11 +179,19 @@ async fn list_each_kind(
 ) -> Result<Vec<PerPartition<ListedOffset>>, EndsError> {
     let side = route.cluster.side();
     let connection = route.cluster.broker(broker, route.lane).await;
-    let connection = connection.map_err(|error| EndsError::Connect(side, broker, error))?;
+    let connection = connection.map_err(|source| EndsError::Connect {
+        side,
+        broker,
+        source,
+    })?;
 
     let send = |kind: &OffsetKind| list_offsets(&connection, *kind, partitions, route.timeout);
     let responses: Result<_, _> = join_all(kinds.iter().map(send)).await.into_iter().collect();
-    responses.map_err(|error| EndsError::Request(side, broker, error))
+    responses.map_err(|source| EndsError::Request {
+        side,
+        broker,
+        source,
+    })
 }
 
 /// One offset of each partition of these topics, at the leaders in `metadata`. Leaves out a topic

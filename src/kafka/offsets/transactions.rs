@@ -26,7 +26,7 @@ use crate::network::connection::Connection;
 use crate::network::errors::{ConnectError, RequestError};
 
 /// The states of a transaction whose markers are not all written.
-const OPEN: [&str; 4] = [
+const OPEN_STATES: [&str; 4] = [
     "Ongoing",
     "PrepareCommit",
     "PrepareAbort",
@@ -114,17 +114,17 @@ pub async fn open_transactions(
     timeout: Duration,
 ) -> Result<Vec<PendingMarker>, TransactionsError> {
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
-    open_at_each(cluster, &brokers, timeout).await
+    pending_markers_at_each(cluster, &brokers, timeout).await
 }
 
-async fn open_at_each(
+async fn pending_markers_at_each(
     cluster: &Cluster,
     brokers: &[BrokerId],
     timeout: Duration,
 ) -> Result<Vec<PendingMarker>, TransactionsError> {
     let requests = brokers
         .iter()
-        .map(|broker| open_at(cluster, *broker, timeout));
+        .map(|broker| pending_markers_at(cluster, *broker, timeout));
     let responses = join_all(requests).await;
 
     let side = cluster.side();
@@ -176,7 +176,7 @@ pub async fn pending_markers(
     }
 
     // The next try needs the address of a broker that has just joined.
-    let pending = open_at_each(cluster, &brokers, timeout).await;
+    let pending = pending_markers_at_each(cluster, &brokers, timeout).await;
     pending.inspect_err(|_| cluster.request_refresh())
 }
 
@@ -261,7 +261,7 @@ fn lists_transactions(connection: &Connection) -> bool {
     lists.is_ok() && describes.is_ok()
 }
 
-async fn open_at(
+async fn pending_markers_at(
     cluster: &Cluster,
     broker: BrokerId,
     timeout: Duration,
@@ -272,7 +272,7 @@ async fn open_at(
         return Ok(Vec::new());
     }
 
-    let states = OPEN.into_iter().map(text).collect();
+    let states = OPEN_STATES.into_iter().map(text).collect();
     let request = ListTransactionsRequest::default().with_state_filters(states);
     let listed = connection.call(&request, timeout).await;
     let listed = listed.map_err(TransactionsError::Request)?;
@@ -291,7 +291,7 @@ async fn open_at(
     for state in described.transaction_states {
         ensure_coordinator(ErrorCode(state.error_code))?;
         // The transaction has ended since the first request.
-        if !OPEN.contains(&state.transaction_state.as_str()) {
+        if !OPEN_STATES.contains(&state.transaction_state.as_str()) {
             continue;
         }
 
@@ -320,8 +320,8 @@ pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
     )
 }
 
-/// A coordinator that moves or loads may have transactions that it does not show. Other errors do
-/// not pass by a retry.
+/// A coordinator that moves or loads may have transactions that it does not show, so its response
+/// is an error. Other codes are ignored, because a retry would not change them.
 fn ensure_coordinator(code: ErrorCode) -> Result<(), TransactionsError> {
     if code.is_of_coordinator() {
         return Err(TransactionsError::CoordinatorNotReady(code));

@@ -65,13 +65,13 @@ pub fn classify(response: &PartitionProduceResponse) -> Response {
 
 /// Finds the entry of `producer_id` among the producers that the leader knows.
 pub fn entry_of(producers: &[ProducerState], producer_id: ProducerId) -> Option<ProducerEntry> {
-    let ours = producers
+    let state = producers
         .iter()
         .find(|producer| producer.producer_id == producer_id)?;
     Some(ProducerEntry {
-        epoch: ProducerEpoch(i16::try_from(ours.producer_epoch).ok()?),
-        last_sequence: (ours.last_sequence >= 0).then_some(Sequence(ours.last_sequence)),
-        last_timestamp: ours.last_timestamp,
+        epoch: ProducerEpoch(i16::try_from(state.producer_epoch).ok()?),
+        last_sequence: (state.last_sequence >= 0).then_some(Sequence(state.last_sequence)),
+        last_timestamp: state.last_timestamp,
     })
 }
 
@@ -112,6 +112,14 @@ pub enum Appended {
     Impossible(EncodeError),
 }
 
+/// Where the timestamps of a batch come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timestamps {
+    OfCaller,
+    /// The appender has set them, and sets earlier ones if the broker refuses them.
+    OfHost,
+}
+
 /// Appends to one partition, one batch at a time, always with acks=all.
 #[derive(Debug)]
 pub struct LogAppender {
@@ -122,7 +130,7 @@ pub struct LogAppender {
     request_timeout: Duration,
     wall_clock_ms: fn() -> i64,
     /// How often the broker has refused the timestamps of [`LogAppender::append_now`].
-    refused_times: usize,
+    timestamp_refusals: usize,
     /// The next step that the machine wants.
     next: Effect,
 }
@@ -147,18 +155,18 @@ impl LogAppender {
             topic_id,
             request_timeout,
             wall_clock_ms,
-            refused_times: 0,
+            timestamp_refusals: 0,
         }
     }
 
     /// True if the broker has refused the time of this host.
     #[doc(hidden)]
     pub fn has_wrong_clock(&self) -> bool {
-        self.refused_times > 0
+        self.timestamp_refusals > 0
     }
 
     fn stamp(&self, records: &mut [Record]) {
-        let timestamp = HOURS_BACK.get(self.refused_times).map_or(-1, |hours| {
+        let timestamp = HOURS_BACK.get(self.timestamp_refusals).map_or(-1, |hours| {
             (self.wall_clock_ms)().saturating_sub(hours.saturating_mul(3_600_000))
         });
         for record in records {
@@ -167,7 +175,7 @@ impl LogAppender {
     }
 
     /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel
-    /// safe: an interrupted question is requested again.
+    /// safe: the next call repeats an interrupted request.
     #[truemirror_host::boxed]
     pub async fn settle(&mut self) -> Standing {
         loop {
@@ -203,6 +211,7 @@ impl LogAppender {
                 // The state log has no holes, so the machine never wants fillers here.
                 Effect::SendFillers { .. } => self.machine.filled(FillResponse::Lost),
             };
+
             self.next = next;
         }
     }
@@ -216,7 +225,7 @@ impl LogAppender {
     /// [`LogAppender::settle`] returned `Ready`.
     #[truemirror_host::boxed]
     pub async fn append(&mut self, records: Vec<Record>) -> Appended {
-        self.send(records, false).await
+        self.send(records, Timestamps::OfCaller).await
     }
 
     /// Like [`LogAppender::append`], and gives the records the present time. Works also if the
@@ -224,10 +233,10 @@ impl LogAppender {
     #[doc(hidden)]
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
-        self.send(records, true).await
+        self.send(records, Timestamps::OfHost).await
     }
 
-    async fn send(&mut self, mut records: Vec<Record>, is_stamped: bool) -> Appended {
+    async fn send(&mut self, mut records: Vec<Record>, timestamps: Timestamps) -> Appended {
         let Some(cursor) = self.machine.cursor() else {
             return Appended::Doubt;
         };
@@ -279,13 +288,14 @@ impl LogAppender {
                 Ok(batch) => self.produce(batch).await,
                 Err(error) => return Appended::Impossible(error),
             };
-            let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
+            let may_step_back =
+                timestamps == Timestamps::OfHost && self.timestamp_refusals < HOURS_BACK.len();
             if !may_step_back || response != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
                 break response;
             }
 
             // The broker has not appended the batch, so its sequence is still the next one.
-            self.refused_times = self.refused_times.saturating_add(1);
+            self.timestamp_refusals = self.timestamp_refusals.saturating_add(1);
             self.stamp(&mut records);
         };
 
@@ -359,7 +369,8 @@ impl LogAppender {
         let Some((broker, epoch)) = self.known_leader() else {
             self.cluster.request_refresh();
             let mut changes = self.cluster.watch();
-            let _none_yet = timeout(LEADER_PAUSE, changes.changed()).await;
+            // After a change and after the pause alike, the caller checks again.
+            timeout(LEADER_PAUSE, changes.changed()).await.ok();
             return None;
         };
 

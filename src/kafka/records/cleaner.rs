@@ -80,8 +80,8 @@ fn is_lasting(error: &AdminError) -> bool {
     error.code().is_some_and(lasts)
 }
 
-/// Why the fillers of a bulk fill might stay in this topic. `is_begun`: a partition of the topic
-/// has a stage, so a policy `delete` is truemirror's own.
+/// Why the fillers of a bulk fill might stay in this topic. `is_begun` is true if a partition of
+/// the topic has a stage: then truemirror itself has set a policy `delete`.
 #[truemirror_host::boxed]
 pub async fn obstacle(
     destination: &Cluster,
@@ -94,7 +94,7 @@ pub async fn obstacle(
     let connection = connection.map_err(CleanerError::Connect)?;
 
     // The policy is read first, because the caller has only just read `is_begun`.
-    let configs = describe(&connection, topic, timeout).await?;
+    let configs = read_topic_configs(&connection, topic, timeout).await?;
     let own = topic_configs(&configs).own;
     if !is_begun && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
         return Ok(Some(format!(
@@ -189,7 +189,7 @@ pub async fn compaction_lag(
 ) -> Result<i64, CleanerError> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(CleanerError::Connect)?;
-    let configs = describe(&connection, topic, timeout).await?;
+    let configs = read_topic_configs(&connection, topic, timeout).await?;
     Ok(compaction_lag_ms(&effective(&configs)))
 }
 
@@ -210,7 +210,7 @@ pub async fn horizon(
 
 /// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in
 /// force.
-pub async fn shows(
+pub async fn lag_if_stage_in_force(
     destination: &Cluster,
     topic: &Arc<str>,
     brokers: &[BrokerId],
@@ -220,7 +220,7 @@ pub async fn shows(
     let mut lag_ms = None;
     for broker in brokers {
         let connection = connect(destination, *broker).await?;
-        let in_force = effective(&describe(&connection, topic, timeout).await?);
+        let in_force = effective(&read_topic_configs(&connection, topic, timeout).await?);
         if !is_in_force(stage, &in_force) {
             return Ok(None);
         }
@@ -237,7 +237,7 @@ async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, 
     })
 }
 
-async fn describe(
+async fn read_topic_configs(
     connection: &Connection,
     topic: &Arc<str>,
     timeout: Duration,

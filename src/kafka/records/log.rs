@@ -93,7 +93,8 @@ impl Log {
         let timeout = self.options.request_timeout;
         let kinds = [OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Compare, timeout, kinds);
-        // Records of a client may follow the marker. In doubt they do, which keeps the topic.
+        // Records of a client may follow the marker. If the end is unknown, they are assumed,
+        // because that answer keeps the topic.
         let Ok([end]) = ends.of(&self.partition).await else {
             return Ok(true);
         };

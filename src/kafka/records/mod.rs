@@ -2,7 +2,6 @@
 
 pub mod append;
 pub mod cleaner;
-
 pub mod fetch_session;
 pub mod fetcher;
 pub mod log;

@@ -1,4 +1,4 @@
-//! The errors of reading a range of a log, and which of them pass. Must not wait or retry.
+//! The errors of reading a range of a log, and which of them are retriable. Must not wait or retry.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ pub enum TransientError {
     /// Metadata did not arrive in time.
     #[error("the cluster does not name the leader of the partition")]
     MetadataLate,
-    /// The broker answered with an retriable error.
+    /// The broker answered with a retriable error.
     #[error("{0}")]
     Refused(ErrorCode),
     /// The response does not contain the partition. Brokers send such responses when they throttle

@@ -211,7 +211,7 @@ impl VisibleReader {
             };
 
             match fetched.batches.next() {
-                Some(Ok(batch)) => match self.take(&batch) {
+                Some(Ok(batch)) => match self.visible_part(&batch) {
                     Ok(None) => {}
                     Ok(Some(visible)) => return Ok(Some(visible)),
                     Err(source) => {
@@ -247,7 +247,7 @@ impl VisibleReader {
         Ok(())
     }
 
-    /// Makes the next request larger if the response had not one whole batch.
+    /// Sets the size of the next response, and counts a response that has brought no progress.
     fn end_of_response(&mut self) -> Result<(), ReadError> {
         let Some(fetched) = self.fetched.take() else {
             return Ok(());
@@ -278,8 +278,8 @@ impl VisibleReader {
         Ok(())
     }
 
-    /// Takes the part of a batch that lies in the range; `None` if no part does.
-    fn take(&mut self, batch: &RawBatch) -> Result<Option<VisibleBatch>, RecordsError> {
+    /// Moves the position behind a batch, and returns its part in the range; `None` if it has none.
+    fn visible_part(&mut self, batch: &RawBatch) -> Result<Option<VisibleBatch>, RecordsError> {
         let header = batch.header;
         let Some(fetched) = &mut self.fetched else {
             return Ok(None);
@@ -339,8 +339,8 @@ impl VisibleReader {
         let backoff = Backoff::default();
         let mut failures = 0;
         let mut wait = Duration::ZERO;
-        // The batch behind the range may belong to an open transaction. A read_committed request
-        // does not return such a batch, so this request reads without that limit.
+        // A batch behind the range proves that the rest of the range is a hole. If that batch
+        // belongs to an open transaction, only a request without read_committed returns it.
         let mut reads_behind = false;
 
         loop {
@@ -551,7 +551,7 @@ impl VisibleReader {
         let offsets = ends.one_at(broker, (self.partition.clone(), epoch)).await;
         let [log_start, high_watermark] = match offsets {
             Ok(offsets) => offsets,
-            Err(EndsError::Request(_, _, error)) => return error.into(),
+            Err(EndsError::Request { source, .. }) => return source.into(),
             Err(_) => return TransientError::LeftOut.into(),
         };
 

@@ -53,14 +53,14 @@ pub async fn tail(
     enough_bytes: usize,
     read_committed: bool,
 ) -> Result<Tail, ReadError> {
-    let floor = range.start;
+    let range_start = range.start;
     let end = range.end;
-    let last = |offsets| read_last(log, floor..end, offsets, read_committed);
+    let last = |offsets| read_last(log, range_start..end, offsets, read_committed);
 
     if let Some(usual) = last(USUAL_OFFSETS).await? {
         let records = usual.batches.iter().flat_map(|batch| &batch.records);
         let has_enough = records.map(content_bytes).sum::<usize>() >= enough_bytes;
-        if usual.from <= floor || has_enough {
+        if usual.from <= range_start || has_enough {
             return Ok(usual);
         }
         return Ok(last(LONG_OFFSETS).await?.unwrap_or(usual));
@@ -84,11 +84,12 @@ async fn read_last(
 ) -> Result<Option<Tail>, ReadError> {
     let end = range.end;
     let mut from = end.saturating_sub(offsets).max(range.start).min(end);
-    let any_size = offsets == 1;
+    // A single offset is returned whatever its size.
+    let limit_bytes = if offsets == 1 { usize::MAX } else { TAIL_BYTES };
 
     loop {
         let reader = log.read(from..end, read_committed);
-        match read_window(reader, any_size).await {
+        match read_window(reader, limit_bytes).await {
             // The log was trimmed meanwhile. The window begins higher with every try, so the loop
             // ends.
             Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
@@ -106,31 +107,31 @@ async fn read_last(
 /// # Errors
 /// See [`ReadError`].
 pub async fn proof_start(mut reader: VisibleReader, end: i64) -> Result<i64, ReadError> {
-    let floor = reader.position();
-    let mut start = floor;
+    let range_start = reader.position();
+    let mut start = range_start;
     while reader.position() < end
         && let Some(batch) = reader.next().await?
         && !batch.transactional
         && batch.base_offset < end
     {
         if !batch.records.is_empty() {
-            start = batch.base_offset.max(floor);
+            start = batch.base_offset.max(range_start);
         }
     }
     Ok(start)
 }
 
-/// Reads all batches of the reader. `None` if they have too many bytes and `any_size` is false.
+/// Reads all batches of the reader. `None` if they have more than `limit_bytes`.
 async fn read_window(
     mut reader: VisibleReader,
-    any_size: bool,
+    limit_bytes: usize,
 ) -> Result<Option<Vec<VisibleBatch>>, ReadError> {
     let mut batches = Vec::new();
     let mut size_bytes = 0_usize;
     while let Some(batch) = reader.next().await? {
         let decompressed: usize = batch.records.iter().map(content_bytes).sum();
         size_bytes = size_bytes.saturating_add(batch.size_bytes.max(decompressed));
-        if size_bytes > TAIL_BYTES && !any_size {
+        if size_bytes > limit_bytes {
             return Ok(None);
         }
         batches.push(batch);

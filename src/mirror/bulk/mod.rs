@@ -18,7 +18,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{BulkTask, Checked};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
-use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
+use truemirror_kafka::records::cleaner::{Scan, first_filler, lag_if_stage_in_force};
 use truemirror_wire::reason_text;
 
 pub(super) use self::batches::{FrontAction, prepare_front, refused};
@@ -189,7 +189,14 @@ impl Bulks {
             let cluster = cx.parts.destination.clone();
             let tags = observation.tags;
             effects.send(async move {
-                let lag_ms = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
+                let lag_ms = Box::pin(lag_if_stage_in_force(
+                    &cluster,
+                    &topic,
+                    &brokers,
+                    stage,
+                    READ_TIMEOUT,
+                ))
+                .await;
                 let lag_ms = lag_ms.map_err(|error| error.to_string());
                 Response::Bulk(BulkResponse::Observed {
                     stage,

@@ -154,8 +154,9 @@ impl Partition {
         (was_paused && copied_epoch != LeaderEpoch::NONE && copied_epoch != current_epoch).then(
             || EpochQuery {
                 partition: self.name.clone(),
+                leader,
                 // The known epoch of the leader can be outdated.
-                leader: (leader, LeaderEpoch::NONE),
+                current_leader_epoch: LeaderEpoch::NONE,
                 epoch: copied_epoch,
             },
         )

@@ -1,6 +1,6 @@
 //! The calls to brokers that carry no records. Their messages come from the crate kafka-protocol.
-//! Must not read what anybody but a configured broker sent: its decoder reserves as much memory as
-//! a count in the message says.
+//! Must decode only the responses of configured brokers, because the decoder of that crate reserves
+//! as much memory as a count in the message says.
 //!
 //! `default()` of these messages leaves a nullable field empty, not null. An empty filter of names
 //! means no name.
@@ -13,7 +13,8 @@ use crate::schema::{Field, Layout, wire_api};
 
 macro_rules! calls {
     ($(
-        $name:literal key $key:literal, versions $min:literal..=$max:literal, flexible from $flexible:literal:
+        $name:literal key $key:literal, versions $min:literal..=$max:literal,
+        flexible from $flexible:literal:
         $request:ident => $response:ident;
     )+) => {$(
         wire_api! {
@@ -95,7 +96,7 @@ calls! {
     "OffsetCommit" key 8, versions 6..=9, flexible from 8:
     OffsetCommitRequest => OffsetCommitResponse;
     "OffsetDelete" key 47, versions 0..=0, flexible from 32767:
-        OffsetDeleteRequest => OffsetDeleteResponse;
+    OffsetDeleteRequest => OffsetDeleteResponse;
     "DescribeTransactions" key 65, versions 0..=0, flexible from 0:
     DescribeTransactionsRequest => DescribeTransactionsResponse;
     "ListTransactions" key 66, versions 0..=0, flexible from 0:

@@ -1,5 +1,6 @@
-//! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066). Only
-//! controllers answer the first two calls. Must not interpret a response. After Kafka 4.4's
+//! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066).
+//! truemirror sends these calls in a takeover, in which it registers as a broker. Only controllers
+//! answer BrokerRegistration and BrokerHeartbeat. Must not interpret a response. After Kafka 4.4's
 //! `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
 //! `BrokerHeartbeatRequest.json`, `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`,
 //! `UnregisterBrokerResponse.json`.
@@ -27,8 +28,7 @@ wire_struct! {
         incarnation_id: Uuid [0..],
         /// The listeners of this broker.
         listeners: Vec<Listener> [0..],
-        /// The features on this broker. Note: in v0-v3, features with MinSupportedVersion = 0 are
-        /// omitted.
+/// The features that this broker supports.
         features: Vec<Feature> [0..],
         /// The rack which this broker is in.
         rack: Option<Arc<str>> [0..],
@@ -42,7 +42,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the listeners of this broker.
+/// A listener of the broker.
     pub struct Listener {
         /// The name of the endpoint.
         name: Arc<str> [0..],
@@ -56,7 +56,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the features on this broker.
+/// A feature that the broker supports, with the range of its levels.
     pub struct Feature {
         /// The feature name.
         name: Arc<str> [0..],

@@ -26,7 +26,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the topics to reassign.
+    /// One topic to reassign.
     pub struct ReassignableTopic {
         name: Arc<str> [0..],
         partitions: Vec<ReassignablePartition> [0..],
@@ -34,7 +34,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the partitions to reassign.
+    /// One partition to reassign.
     pub struct ReassignablePartition {
         partition_index: i32 [0..],
         /// The replicas to place the partitions on, or null to cancel a pending reassignment for
@@ -55,7 +55,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the responses to topics to reassign.
+    /// The results for one topic.
     pub struct ReassignableTopicResponse {
         name: Arc<str> [0..],
         partitions: Vec<ReassignablePartitionResponse> [0..],
@@ -63,7 +63,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the responses to partitions to reassign.
+    /// The result for one partition.
     pub struct ReassignablePartitionResponse {
         partition_index: i32 [0..],
         error_code: ErrorCode [0..],
@@ -86,7 +86,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the topics to list partition reassignments for.
+    /// One topic whose reassignments are requested.
     pub struct ListPartitionReassignmentsTopics {
         name: Arc<str> [0..],
         partition_indexes: Vec<i32> [0..],
@@ -104,7 +104,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the ongoing reassignments for each topic.
+    /// The ongoing reassignments of one topic.
     pub struct OngoingTopicReassignment {
         name: Arc<str> [0..],
         partitions: Vec<OngoingPartitionReassignment> [0..],
@@ -112,7 +112,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the ongoing reassignments for each partition.
+    /// The ongoing reassignment of one partition.
     pub struct OngoingPartitionReassignment {
         partition_index: i32 [0..],
         replicas: Vec<BrokerId> [0..],
@@ -138,7 +138,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the topic partitions to elect leaders.
+    /// The partitions of one topic that need an election.
     pub struct TopicPartitions {
         topic: Arc<str> [0..],
         partitions: Vec<i32> [0..],
@@ -157,7 +157,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the election results.
+    /// The election results of one topic.
     pub struct ReplicaElectionResult {
         topic: Arc<str> [0..],
         partition_result: Vec<PartitionResult> [0..],
@@ -165,7 +165,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the results for each partition.
+    /// The result for one partition.
     pub struct PartitionResult {
         partition_id: i32 [0..],
         error_code: ErrorCode [0..],

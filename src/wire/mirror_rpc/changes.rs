@@ -65,7 +65,7 @@ impl MirrorTopicResult {
 }
 
 wire_struct! {
-    /// An element: the topics to start.
+    /// One topic to start.
     pub struct StartMirrorTopic {
         /// The id that the topic must have; zero: any.
         topic_id: TopicId [0..],
@@ -77,7 +77,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element of every response below: the result for one topic.
+    /// The result for one topic, in every response of this file.
     pub struct MirrorTopicResult {
         /// The topic name.
         name: Arc<str> [0..],
@@ -89,7 +89,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: a topic by its name.
+    /// A topic by its name.
     pub struct MirrorTopicName {
         /// The topic name.
         topic_name: Arc<str> [0..],

@@ -17,7 +17,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the forecast for one partition.
+    /// The forecast for one partition.
     pub struct EpochForecastPartition {
         /// The topic name.
         topic_name: Arc<str> [0..],

@@ -1,9 +1,9 @@
 //! The mirror calls of KIP-1279, all in version 0, flexible from 0. Must not handle a call.
 //!
 //! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of
-//! June 2026, the other calls those of the prototype of July 2026. Our own fields are tagged, from
-//! tag 1000 on, so that they never meet a later field of the KIP. A peer that does not know them
-//! skips them.
+//! June 2026, the other calls those of the prototype of July 2026. "Ours" marks what truemirror has
+//! added. Such fields are tagged, from tag 1000 on, so that no later field of the KIP has the same
+//! tag. A peer that does not know them skips them.
 
 mod changes;
 mod epochs;

@@ -14,7 +14,7 @@ wire_api! {
 
 wire_struct! {
     pub struct DescribeReadinessRequest {
-        /// The mirrors, or their pairs; none: all.
+        /// The names of mirrors or of their pairs; an empty list means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
         /// 0: only names and active topics. 1: also whether the clusters answer. 2: also the
         /// findings. 3: also the lag.

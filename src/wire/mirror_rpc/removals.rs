@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::schema::wire_struct;
 
 wire_struct! {
-    /// An element: the topics of a mirror whose removals are wanted.
+    /// The topics of a mirror whose removals are wanted.
     pub struct RemovalQuery {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -21,7 +21,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the removals of one mirror.
+    /// The removals of one mirror.
     pub struct MirrorRemovals {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -35,7 +35,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the records that one destination topic would lose.
+    /// The records that one destination topic would lose.
     pub struct TopicRemoval {
         /// The topic name.
         topic_name: Arc<str> [0..],
@@ -55,7 +55,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the end of one log that would be removed.
+    /// The end of one log that would be removed.
     pub struct PartitionCut {
         /// The partition.
         partition_index: i32 [0..],

@@ -31,7 +31,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the data for the topics.
+    /// One topic of the request.
     pub struct ReadMirrorStatesTopic {
         /// The topic name.
         name: Arc<str> [0..],
@@ -41,7 +41,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the data for the partitions.
+    /// One partition of the request.
     pub struct ReadMirrorStatesPartition {
         /// The partition index.
         partition_index: i32 [0..],
@@ -64,7 +64,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the read results for the topics.
+    /// The results for one topic.
     pub struct ReadMirrorStatesTopicResult {
         /// The topic name.
         name: Arc<str> [0..],
@@ -74,7 +74,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the results for the partitions.
+    /// The result for one partition.
     pub struct ReadMirrorStatesPartitionResult {
         /// The partition index.
         partition_index: i32 [0..],
@@ -139,7 +139,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the data for the topics.
+    /// One topic of the request.
     pub struct WriteMirrorStatesTopic {
         /// The topic name.
         name: Arc<str> [0..],
@@ -149,7 +149,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the data for the partitions.
+    /// One partition of the request.
     pub struct WriteMirrorStatesPartition {
         /// The partition index.
         partition_index: i32 [0..],
@@ -178,13 +178,13 @@ wire_struct! {
         /// differs.
         1007 => diverged_at: i64 [0..] = -1,
         /// Ours: the first offset of a gap: records that the source removed before they were
-        /// copied; -1: none; -2: leave these three.
+        /// copied; -1: none; -2: leave this field, `gap_end` and `uncertain_from`.
         1008 => gap_from: i64 [0..] = -2,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy may have missed deletions from this offset on; -1: none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: the round of the partition; without topic ids: leave it.
+        /// Ours: the history of the partition's turn; without topic ids: leave it.
         1011 => history: HistoryFields [0..],
         /// Ours: the stage of a fill; -1: leave it.
         1080 => fill_stage: i8 [0..] = -1,
@@ -207,7 +207,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the write results for the topics.
+    /// The results for one topic.
     pub struct WriteMirrorStatesTopicResult {
         /// The topic name.
         name: Arc<str> [0..],
@@ -217,7 +217,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the results for the partitions.
+    /// The result for one partition.
     pub struct WriteMirrorStatesPartitionResult {
         /// The partition index.
         partition_index: i32 [0..],

@@ -42,7 +42,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the mirrors.
+    /// One mirror.
     pub struct ListedMirror {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -93,7 +93,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the partitions whose last mirrored epoch is wanted.
+    /// The partitions whose last mirrored epoch is wanted.
     pub struct LastMirrorEpochLookup {
         /// The topic.
         topic_id: TopicId [0..],
@@ -136,7 +136,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the mirrors.
+    /// One mirror.
     pub struct DescribedMirror {
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -172,7 +172,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: a sync job of a mirror.
+    /// Ours: a sync job of a mirror.
     pub struct DescribedMirrorJob {
         /// Its name.
         name: Arc<str> [0..],
@@ -184,7 +184,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the topics.
+    /// One topic.
     pub struct DescribedMirrorTopic {
         /// The topic name.
         topic_name: Arc<str> [0..],
@@ -213,7 +213,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: a config that has another value than it will have when the topic is
+    /// Ours: a config that has another value than it will have when the topic is
     /// STOPPED.
     pub struct HeldConfig {
         /// The config's name.
@@ -224,7 +224,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the partitions.
+    /// One partition.
     pub struct DescribedMirrorPartition {
         /// The partition index.
         partition_index: i32 [0..],
@@ -266,7 +266,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the last mirrored epochs that were asked for.
+    /// The last mirrored epochs of one topic.
     pub struct LastMirrorEpochResult {
         /// The topic.
         topic_id: TopicId [0..],
@@ -276,7 +276,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element: the partitions of a lookup.
+    /// One partition of a lookup.
     pub struct LastMirrorEpochPartition {
         /// The partition index.
         partition_index: i32 [0..],
@@ -286,7 +286,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: one process of this destination, and where it listens for these calls.
+    /// Ours: one process of this destination, and where it listens for these calls.
     pub struct MirrorMember {
         /// The process's id.
         sidecar: Arc<str> [0..],
@@ -302,7 +302,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: what a failover of a mirror would lose if the source died now.
+    /// Ours: what a failover of a mirror would lose if the source died now.
     pub struct MirrorForecast {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -321,15 +321,15 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: the records of a partition that only the source has.
+    /// Ours: the records of a partition that only the source has.
     pub struct ForecastPartition {
         /// The topic name.
         topic_name: Arc<str> [0..],
         /// The partition index.
         partition_index: i32 [0..],
-        /// The number of records is not lower.
+        /// The lower bound of the number of records.
         least_records: i64 [0..],
-        /// The number of records is not higher.
+        /// The upper bound of the number of records.
         most_records: i64 [0..],
         /// Age of the oldest of them behind an open transaction in milliseconds, or -1.
         waiting_ms: i64 [0..] = -1,
@@ -339,7 +339,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: an open transaction in a partition.
+    /// Ours: an open transaction in a partition.
     pub struct ForecastTransaction {
         /// The producer id.
         producer_id: ProducerId [0..] = ProducerId::NONE,
@@ -351,7 +351,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: a consumer group that would read records again.
+    /// Ours: a consumer group that would read records again.
     pub struct ForecastGroup {
         /// The group.
         group_id: Arc<str> [0..],

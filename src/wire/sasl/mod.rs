@@ -1,7 +1,7 @@
-//! SASL: the messages of both sides, each a pure function of what it is given. Must not know
-//! sockets, tasks or clocks, and draws no random numbers: nonces and salts are arguments. How the
-//! messages are framed (SaslHandshake, SaslAuthenticate) is not known here either. After RFC 4422
-//! (the mechanisms have files of their own, which name their sources).
+//! The SASL messages of client and server, as pure functions. Must not know sockets, tasks or
+//! clocks, nor the requests that carry the messages (SaslHandshake, SaslAuthenticate). It draws no
+//! random numbers: nonces and salts are arguments. Follows RFC 4422; the file of each mechanism
+//! names its own sources.
 //!
 //! Secrets are kept in memory that is wiped when it is dropped. This ends at the crypto library,
 //! whose own contexts for HMAC and PBKDF2 are not wiped.
@@ -15,13 +15,12 @@ pub use scram::{
     ScramError, ScramHash, ScramServer,
 };
 
-/// The longest SASL message of a peer that is taken, in bytes. Peers send names, passwords, nonces
-/// and short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens, and is
-/// little enough that anybody may send it before we know who it is. Tokens that we send are not
-/// measured by this.
+/// The longest SASL message that is accepted from a peer, in bytes. Peers send names, passwords,
+/// nonces and short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens,
+/// and is small enough to accept before a login. The limit does not apply to our bearer tokens.
 pub const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
-/// A SASL mechanism that both sides here speak (of OAUTHBEARER, only the client's side).
+/// A SASL mechanism. truemirror has the client of each, and the server of all but OAUTHBEARER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mechanism {
     /// User and password as they are (RFC 4616).
@@ -36,7 +35,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All of them.
+    /// All mechanisms.
     pub const ALL: [Self; 4] = [
         Self::Plain,
         Self::ScramSha256,
@@ -82,7 +81,7 @@ const QUOTED_CHARS: usize = 120;
 
 /// The start of a peer's error text, in such a form that it can stand in a log: whatever is not
 /// printable ASCII becomes a question mark.
-fn quoted(text: &[u8]) -> String {
+fn printable_start(text: &[u8]) -> String {
     let shown = |byte: &u8| {
         if byte.is_ascii_graphic() || *byte == b' ' {
             char::from(*byte)
@@ -121,9 +120,9 @@ mod tests {
     #[test]
     fn a_quotation_is_short_and_printable() {
         assert_eq!(
-            quoted("invalid\r\n\u{1b}[31m token \u{e9}".as_bytes()),
+            printable_start("invalid\r\n\u{1b}[31m token \u{e9}".as_bytes()),
             "invalid???[31m token ??"
         );
-        assert_eq!(quoted(&[b'x'; 10_000]).len(), QUOTED_CHARS);
+        assert_eq!(printable_start(&[b'x'; 10_000]).len(), QUOTED_CHARS);
     }
 }

@@ -10,13 +10,13 @@
 
 use zeroize::Zeroizing;
 
-use super::quoted;
+use super::printable_start;
 
 /// The client's answer to a challenge that refuses its token (RFC 7628, section 3.2.3).
 pub const ERROR_ANSWER: [u8; 1] = [1];
 
-/// A text that repeats this many bytes of a token counts as a copy of the token.
-const GIVEAWAY_BYTES: usize = 16;
+/// A text that has this many of the first bytes of a token counts as a copy of the token.
+const TOKEN_START_BYTES: usize = 16;
 
 const BEFORE_TOKEN: &[u8] = b"n,,\x01auth=Bearer ";
 const BEHIND_TOKEN: &[u8] = b"\x01\x01";
@@ -51,6 +51,7 @@ pub fn first_message(
     if let Some(at) = token.bytes().position(|byte| !byte.is_ascii_graphic()) {
         return Err(TokenError::Byte { at });
     }
+
     let extensions = extensions.iter();
     let extensions: String = extensions
         .map(|(name, value)| format!("\x01{name}={value}"))
@@ -61,6 +62,7 @@ pub fn first_message(
         extensions.as_bytes(),
         BEHIND_TOKEN,
     ];
+
     let bytes = parts.iter().map(|part| part.len()).sum();
     // Reserved as a whole: a buffer that grows would leave pieces of the token behind.
     let mut message = Zeroizing::new(Vec::with_capacity(bytes));
@@ -79,21 +81,25 @@ pub fn refusal(challenge: &[u8], token: &str) -> Option<String> {
     if challenge.is_empty() {
         return None;
     }
+
+    if repeats_token(challenge, token) {
+        return Some("(not shown, because it repeats the token)".to_owned());
+    }
+    Some(printable_start(challenge))
+}
+
+fn repeats_token(challenge: &[u8], token: &str) -> bool {
     // Only the start of the challenge is quoted, so a token further behind does not show.
-    let looked_at = challenge
+    let searched = challenge
         .get(..super::MAX_MESSAGE_BYTES)
         .unwrap_or(challenge);
-    let giveaway = token.as_bytes();
-    let giveaway = giveaway.get(..GIVEAWAY_BYTES).unwrap_or(giveaway);
-    let given_away = !giveaway.is_empty()
-        && looked_at
-            .windows(giveaway.len())
-            .any(|window| window == giveaway);
-    Some(if given_away {
-        "(not shown, because it repeats the token)".to_owned()
-    } else {
-        quoted(challenge)
-    })
+    let token = token.as_bytes();
+    let token_start = token.get(..TOKEN_START_BYTES).unwrap_or(token);
+
+    !token_start.is_empty()
+        && searched
+            .windows(token_start.len())
+            .any(|window| window == token_start)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::MAX_MESSAGE_BYTES;
 
 const NUL: char = '\0';
 
-/// A PLAIN message that cannot be built or taken. No part of the message is quoted.
+/// A PLAIN message that cannot be built or accepted. The error quotes no part of the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlainError {
@@ -34,7 +34,7 @@ pub enum PlainError {
     AuthorizationId,
 }
 
-/// The user name and password that a client sends. Nothing of it is proven yet.
+/// The user name and password that a client sends. They are not verified yet.
 pub struct Login {
     /// The user name that the client claims.
     pub username: String,
@@ -53,8 +53,8 @@ impl std::fmt::Debug for Login {
 
 /// The client's only message. The authorization id is left empty: the user acts as itself.
 ///
-/// Fails if there is no user name or no password, if one of them contains NUL, and if both are
-/// longer than a peer like us would take.
+/// Fails if the user name or the password is empty or contains NUL, or if the message would be
+/// longer than [`MAX_MESSAGE_BYTES`].
 pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, PlainError> {
     if username.is_empty() {
         return Err(PlainError::EmptyUsername);
@@ -65,13 +65,15 @@ pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, Plai
     if username.contains(NUL) || password.contains(NUL) {
         return Err(PlainError::Parts);
     }
-    let bytes = username
+
+    let length = username
         .len()
         .saturating_add(password.len())
         .saturating_add(2);
-    checked_length(bytes)?;
+    check_length(length)?;
+
     // Reserved as a whole: a buffer that grows would leave pieces of the password behind.
-    let mut message = Zeroizing::new(Vec::with_capacity(bytes));
+    let mut message = Zeroizing::new(Vec::with_capacity(length));
     message.push(0);
     message.extend_from_slice(username.as_bytes());
     message.push(0);
@@ -81,17 +83,19 @@ pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, Plai
 
 /// Reads the client's only message. The caller wipes `message`.
 ///
-/// An authorization id is taken only if it is the user name, as in Kafka. Unlike Kafka, a password
-/// that contains NUL is refused and not cut.
+/// An authorization id is accepted only if it is the user name, as in Kafka. Unlike Kafka, a
+/// password that contains NUL is refused and not cut.
 pub fn decode(message: &[u8]) -> Result<Login, PlainError> {
-    checked_length(message.len())?;
+    check_length(message.len())?;
     let text = std::str::from_utf8(message).map_err(|_| PlainError::NotUtf8)?;
+
     let mut parts = text.split(NUL);
     let (Some(authorization_id), Some(username), Some(password), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
         return Err(PlainError::Parts);
     };
+
     if username.is_empty() {
         return Err(PlainError::EmptyUsername);
     }
@@ -101,13 +105,14 @@ pub fn decode(message: &[u8]) -> Result<Login, PlainError> {
     if !authorization_id.is_empty() && authorization_id != username {
         return Err(PlainError::AuthorizationId);
     }
+
     Ok(Login {
         username: username.to_owned(),
         password: Zeroizing::new(password.to_owned()),
     })
 }
 
-fn checked_length(bytes: usize) -> Result<(), PlainError> {
+fn check_length(bytes: usize) -> Result<(), PlainError> {
     if bytes > MAX_MESSAGE_BYTES {
         return Err(PlainError::TooLong { bytes });
     }

@@ -18,6 +18,7 @@ use crate::schema::Field;
 
 pub(super) fn encode(key: &StateKey) -> Result<Bytes, EncodeError> {
     let mut w = Writer::new();
+
     match key {
         StateKey::Coordinator => w.put_i16(COORDINATOR),
         StateKey::LastMirrorEpochs(key) => put_partition(&mut w, LAST_MIRROR_EPOCHS, key),
@@ -45,6 +46,7 @@ pub(super) fn encode(key: &StateKey) -> Result<Bytes, EncodeError> {
         StateKey::Group { mirror, key } => group_record::put_key(&mut w, KEY, mirror, key),
         StateKey::CopiedAcl { mirror, rule } => put(&mut w, COPIED_ACL, &acl_fields(mirror, rule)),
     }
+
     w.into_bytes()
 }
 

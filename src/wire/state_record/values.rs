@@ -225,7 +225,7 @@ fn topic_value(fields: TopicFields) -> Result<StateValue, StateRecordError> {
         },
         rescue_is_open: fields.rescue_is_open,
         first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
-        source_watch: fields.source_watch.value(),
+        source_watch: fields.source_watch.to_watch(),
     }))
 }
 

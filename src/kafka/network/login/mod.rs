@@ -126,7 +126,7 @@ impl SecretLogin {
             Secrets::Stored(source) => {
                 let source = source.clone();
                 let read = tokio::task::spawn_blocking(move || read_secret(&source)).await;
-                read.map_err(message)?
+                read.map_err(invalid_message)?
                     .map_err(|error| LoginError::Secret(Arc::new(error)))
             }
         }
@@ -192,33 +192,34 @@ impl Login {
         timeout: Duration,
     ) -> Result<Option<Duration>, LoginError> {
         let broker = connection.peer();
-        let tried = self.remembered(&secret);
-        if let Some(paused) = self.paused(broker, &tried) {
+        let key = self.refusal_key(&secret);
+        if let Some(paused) = self.paused(broker, &key) {
             return Err(paused);
         }
 
         // One connection at a time tries a secret that no broker has accepted yet, so that a wrong
         // secret costs one refusal. The login before this one may have decided the question.
         let mut first_login = None;
-        if !self.refusals().is_good(&tried) {
+        if !self.refusals().is_accepted(&key) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
                 .await
                 .ok();
-            if let Some(paused) = self.paused(broker, &tried) {
+            if let Some(paused) = self.paused(broker, &key) {
                 return Err(paused);
             }
-            if self.refusals().is_good(&tried) {
+            if self.refusals().is_accepted(&key) {
                 first_login = None;
             }
         }
 
         let outcome = self.exchange(connection, &secret, timeout).await;
         match &outcome {
-            Ok(_) => self.refusals().taken(broker, &tried),
+            Ok(_) => self.refusals().note_accepted(broker, &key),
             Err(error) if error.is_refusal() => {
                 let now = Instant::now();
-                let share = rand::random();
-                self.refusals().refused(broker, &tried, error, now, share);
+                let jitter = rand::random();
+                self.refusals()
+                    .note_refused(broker, &key, error, now, jitter);
                 if let Some(Secrets::Token(tokens)) = self.secrets() {
                     tokens.forget();
                 }
@@ -230,16 +231,17 @@ impl Login {
     }
 
     /// The key of the secret in the memory of refusals. Each request for a token gives a new token,
-    /// so tokens have a common, empty key. So have Kerberos tickets.
-    fn remembered(&self, secret: &Secret) -> Secret {
+    /// so all tokens have the empty key, and so do Kerberos tickets.
+    fn refusal_key(&self, secret: &Secret) -> Secret {
         match self.secrets() {
             Some(Secrets::Stored(_)) => secret.clone(),
             Some(Secrets::Token(_)) | None => String::new().into(),
         }
     }
 
-    fn paused(&self, broker: &str, tried: &Secret) -> Option<LoginError> {
-        let pause = self.refusals().pause(broker, tried, Instant::now());
+    /// The error for a login that must wait after a refusal.
+    fn paused(&self, broker: &str, key: &Secret) -> Option<LoginError> {
+        let pause = self.refusals().pause(broker, key, Instant::now());
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 
@@ -330,7 +332,7 @@ impl Login {
     }
 }
 
-fn message(error: impl fmt::Display) -> LoginError {
+fn invalid_message(error: impl fmt::Display) -> LoginError {
     LoginError::Message(error.to_string())
 }
 
@@ -371,7 +373,7 @@ impl Exchange<'_> {
         match login.mechanism {
             Mechanism::Plain => {
                 let first = plain::encode(&login.user, secret.expose());
-                self.send(&first.map_err(message)?).await
+                self.send(&first.map_err(invalid_message)?).await
             }
             Mechanism::ScramSha256 => self.scram(ScramHash::Sha256, login, secret).await,
             Mechanism::ScramSha512 => self.scram(ScramHash::Sha512, login, secret).await,
@@ -385,7 +387,7 @@ impl Exchange<'_> {
         token: &Secret,
     ) -> Result<SaslAuthenticateResponse, LoginError> {
         let first = oauthbearer::first_message(token.expose(), &login.extensions);
-        let response = self.send(&first.map_err(message)?).await?;
+        let response = self.send(&first.map_err(invalid_message)?).await?;
 
         if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, token.expose()) {
             // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
@@ -404,8 +406,8 @@ impl Exchange<'_> {
         let mechanism = login.mechanism;
         let distrust = |source| LoginError::Scram { mechanism, source };
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
-        let mut client =
-            ScramClient::new(hash, &login.user, secret.expose(), &nonce).map_err(message)?;
+        let mut client = ScramClient::new(hash, &login.user, secret.expose(), &nonce)
+            .map_err(invalid_message)?;
         let challenge = self.send(&client.first_message()).await?.auth_bytes.0;
 
         // Thousands of hashes take long and would delay all other tasks on this thread.
@@ -414,7 +416,7 @@ impl Exchange<'_> {
             (client, proof)
         })
         .await
-        .map_err(message)?;
+        .map_err(invalid_message)?;
         let proof = proof.map_err(distrust)?;
 
         let last = self.send(&proof).await?;
@@ -439,13 +441,13 @@ pub(crate) async fn log_in(
     Ok(())
 }
 
-/// The time between a login and its renewal. `share` is a random number from 0 to 1, so that
+/// The time between a login and its renewal. `jitter` is a random number from 0 to 1, so that
 /// connections do not renew all at once.
 ///
 /// Kafka's own clients wait for 85 to 95 % of the session. Here the renewal begins after 50 to 70
 /// %, which leaves time if a broker or a token endpoint is slow or does not answer for a moment.
-fn renewal_after(lifetime: Duration, share: f64) -> Duration {
-    lifetime.mul_f64(0.5 + 0.2 * share).max(SOONEST_RENEWAL)
+fn renewal_after(lifetime: Duration, jitter: f64) -> Duration {
+    lifetime.mul_f64(0.5 + 0.2 * jitter).max(SOONEST_RENEWAL)
 }
 
 async fn renew(
@@ -488,19 +490,22 @@ async fn next_secret(
             () = sleep(pause) => {}
             () = connection.ended() => return None,
         }
+
         let connection = connection.upgrade()?;
         let error = match login.secret(connection.peer()).await {
-            Ok(secret) => match login.paused(connection.peer(), &login.remembered(&secret)) {
+            Ok(secret) => match login.paused(connection.peer(), &login.refusal_key(&secret)) {
                 Some(paused) => paused,
                 None => return Some((connection, secret)),
             },
             Err(error) => error,
         };
+
         pause = lifetime.mul_f64(RETRY_SHARE);
         if Instant::now() + pause >= end {
             connection.poison(LostReason::Login(Arc::new(error)));
             return None;
         }
+
         let error = chain(&error);
         debug!(peer = connection.peer(), %error, "login not renewed yet, trying again");
     }

@@ -24,11 +24,11 @@ use super::token_response::read_token;
 use crate::network::errors::TokenError;
 
 /// The pause after an endpoint did not answer, or could not give a token at the moment.
-const FAILED_FOR: Duration = Duration::from_millis(250);
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Logins within this time share the token of a command, so that the command does not run once for
 /// each connection.
-const SHARED_FOR: Duration = Duration::from_secs(2);
+const COMMAND_TOKEN_REUSE: Duration = Duration::from_secs(2);
 
 /// Gets tokens and keeps them for a while.
 pub(super) struct TokenSource {
@@ -46,7 +46,7 @@ enum Origin {
 struct Endpoint {
     client: OauthClient,
     http: HttpClient,
-    /// The first request has id and secret without URL encoding.
+    /// True if a request first tries id and secret without URL encoding.
     sends_raw: AtomicBool,
 }
 
@@ -147,7 +147,7 @@ impl TokenSource {
                     let refusals = refused_before.saturating_add(1);
                     (refusals, PAUSES.pause(refusals, random()))
                 } else {
-                    (refused_before, FAILED_FOR)
+                    (refused_before, FAILURE_PAUSE)
                 };
                 let error = Arc::new(error);
                 *kept = Kept::Failure {
@@ -177,23 +177,24 @@ impl TokenSource {
         broker: &str,
         requested_at: Instant,
     ) -> Result<(Secret, Instant), TokenError> {
-        let late = || format!("nothing within {:?}", self.timeout);
+        let timeout_message = || format!("nothing within {:?}", self.timeout);
         let (token, lifetime) = match &self.origin {
             Origin::Endpoint(endpoint) => Box::pin(endpoint.obtain(secret)).await?,
             Origin::Cloud(cloud) => {
                 let made = timeout(self.timeout, Box::pin(cloud.token(broker, wall_clock()))).await;
-                made.map_err(|_| TokenError::Cloud(late()).at("the cloud"))??
+                made.map_err(|_| TokenError::Cloud(timeout_message()).at("the cloud"))??
             }
             Origin::Command(command) => {
                 let printed = timeout(self.timeout, token_command::run(command)).await;
-                let token = printed.unwrap_or_else(|_| Err(late()));
+                let token = printed.unwrap_or_else(|_| Err(timeout_message()));
                 let token = token.map_err(|words| TokenError::Command {
                     command: command.first().cloned().unwrap_or_default(),
                     words,
                 })?;
-                return Ok((token, Instant::now() + SHARED_FOR));
+                return Ok((token, Instant::now() + COMMAND_TOKEN_REUSE));
             }
         };
+
         // A session ends with its token, so an old token leads to many renewals. Only the first
         // half of the lifetime is used for new logins.
         Ok((token, requested_at + lifetime / 2))
@@ -208,8 +209,9 @@ impl Endpoint {
         Ok(read?)
     }
 
-    /// RFC 6749 wants id and secret URL-encoded, and Java sends them as they are. Endpoints follow
-    /// either.
+    /// RFC 6749 wants id and secret URL-encoded, but Kafka's Java client sends them as they are,
+    /// and endpoints follow either. So a refusal leads to a try with the other form, which comes
+    /// first from then on if it succeeds.
     async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
         let id = &self.client.client_id;
         let secret = secret.expose();

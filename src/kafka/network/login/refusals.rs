@@ -40,11 +40,17 @@ impl Refused {
     }
 }
 
+/// A secret, and the brokers that have accepted it.
+#[derive(Debug)]
+struct Accepted {
+    secret: Secret,
+    brokers: BTreeSet<Arc<str>>,
+}
+
 /// The refusals of the brokers of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// The last secret that was accepted, and the brokers that accepted it.
-    taken: Option<(Secret, BTreeSet<Arc<str>>)>,
+    last_accepted: Option<Accepted>,
     /// The refusal that counts for all brokers.
     for_all_brokers: Option<Refused>,
     by_broker: BTreeMap<Arc<str>, Refused>,
@@ -70,65 +76,69 @@ impl Refusals {
     }
 
     /// True if a broker has accepted this secret, and no such broker has refused it since.
-    pub(super) fn is_good(&self, secret: &Secret) -> bool {
-        matches!(&self.taken, Some((taken, _)) if taken == secret)
+    pub(super) fn is_accepted(&self, secret: &Secret) -> bool {
+        matches!(&self.last_accepted, Some(accepted) if accepted.secret == *secret)
     }
 
     /// Notes that a broker has accepted the secret.
-    pub(super) fn taken(&mut self, broker: &str, secret: &Secret) {
+    pub(super) fn note_accepted(&mut self, broker: &str, secret: &Secret) {
         self.for_all_brokers = None;
         self.by_broker.remove(broker);
 
-        match &mut self.taken {
-            Some((taken, brokers)) if taken == secret => {
-                if !brokers.contains(broker) {
-                    brokers.insert(broker.into());
+        match &mut self.last_accepted {
+            Some(accepted) if accepted.secret == *secret => {
+                if !accepted.brokers.contains(broker) {
+                    accepted.brokers.insert(broker.into());
                 }
             }
-            taken => *taken = Some((secret.clone(), BTreeSet::from([broker.into()]))),
+            other => {
+                *other = Some(Accepted {
+                    secret: secret.clone(),
+                    brokers: BTreeSet::from([broker.into()]),
+                });
+            }
         }
     }
 
-    /// Notes that a broker has refused the secret. `share` is a random number from 0 to 1 that
+    /// Notes that a broker has refused the secret. `jitter` is a random number from 0 to 1 that
     /// spreads the pauses.
-    pub(super) fn refused(
+    pub(super) fn note_refused(
         &mut self,
         broker: &str,
         secret: &Secret,
         error: &LoginError,
         now: Instant,
-        share: f64,
+        jitter: f64,
     ) {
         self.by_broker
             .retain(|_, refused| now < refused.not_before + FORGOTTEN_AFTER);
 
         let last = Arc::new(error.clone());
-        let following = |known: Option<&Refused>, extra_failures: u32| {
+        let next_refusal = |known: Option<&Refused>, extra_failures: u32| {
             let failures = known
                 .filter(|known| known.secret == *secret)
                 .map_or(1, |known| known.failures.saturating_add(1));
             Refused {
                 secret: secret.clone(),
                 failures,
-                not_before: now + PAUSES.pause(failures.saturating_add(extra_failures), share),
+                not_before: now + PAUSES.pause(failures.saturating_add(extra_failures), jitter),
                 last: Arc::clone(&last),
             }
         };
 
-        let is_accepted_elsewhere = match &self.taken {
-            Some((taken, brokers)) => taken == secret && !brokers.contains(broker),
-            None => false,
-        };
-        let counts_for_all = error.is_of_secret() && !is_accepted_elsewhere;
+        let is_accepted_elsewhere = self.last_accepted.as_ref().is_some_and(|accepted| {
+            accepted.secret == *secret && !accepted.brokers.contains(broker)
+        });
+        let counts_for_all = error.blames_secret() && !is_accepted_elsewhere;
 
         // This broker pauses longer than the others, so that they are tried first: one of them may
         // accept the secret.
-        let own = following(self.by_broker.get(broker), u32::from(counts_for_all));
-        self.by_broker.insert(broker.into(), own);
+        let of_broker = next_refusal(self.by_broker.get(broker), u32::from(counts_for_all));
+        self.by_broker.insert(broker.into(), of_broker);
 
         if counts_for_all {
-            self.taken = None;
-            self.for_all_brokers = Some(following(self.for_all_brokers.as_ref(), 0));
+            self.last_accepted = None;
+            self.for_all_brokers = Some(next_refusal(self.for_all_brokers.as_ref(), 0));
         }
     }
 }
@@ -156,13 +166,13 @@ mod tests {
         let now = Instant::now();
         let wrong = secret("wrong");
         let mut refusals = Refusals::default();
-        refusals.refused("a:1", &wrong, &refusal(), now, 0.0);
+        refusals.note_refused("a:1", &wrong, &refusal(), now, 0.0);
         let first = refusals.pause("b:1", &wrong, now).unwrap().0;
         assert!(refusals.pause("a:1", &wrong, now).unwrap().0 > first);
         assert!(refusals.pause("b:1", &secret("right"), now).is_none());
         let later = now + first;
         assert!(refusals.pause("b:1", &wrong, later).is_none());
-        refusals.refused("b:1", &wrong, &refusal(), later, 0.0);
+        refusals.note_refused("b:1", &wrong, &refusal(), later, 0.0);
         let second = refusals.pause("c:1", &wrong, later).unwrap().0;
         assert!(second > first, "{second:?} after {first:?}");
     }
@@ -172,16 +182,16 @@ mod tests {
         let now = Instant::now();
         let right = secret("right");
         let mut refusals = Refusals::default();
-        refusals.taken("a:1", &right);
-        refusals.refused("b:1", &right, &refusal(), now, 0.0);
-        assert!(refusals.is_good(&right));
+        refusals.note_accepted("a:1", &right);
+        refusals.note_refused("b:1", &right, &refusal(), now, 0.0);
+        assert!(refusals.is_accepted(&right));
         assert!(refusals.pause("b:1", &right, now).is_some());
         assert!(refusals.pause("a:1", &right, now).is_none());
         assert!(refusals.pause("c:1", &right, now).is_none());
         // A broker that accepted the secret refuses it now: the password may have been changed at
         // all brokers.
-        refusals.refused("a:1", &right, &refusal(), now, 0.0);
-        assert!(!refusals.is_good(&right));
+        refusals.note_refused("a:1", &right, &refusal(), now, 0.0);
+        assert!(!refusals.is_accepted(&right));
         assert!(refusals.pause("c:1", &right, now).is_some());
     }
 
@@ -190,7 +200,7 @@ mod tests {
         let now = Instant::now();
         let untried = secret("untried");
         let mut refusals = Refusals::default();
-        refusals.refused("a:1", &untried, &LoginError::NotAsked, now, 0.0);
+        refusals.note_refused("a:1", &untried, &LoginError::NotAsked, now, 0.0);
         assert!(refusals.pause("a:1", &untried, now).is_some());
         assert!(refusals.pause("b:1", &untried, now).is_none());
     }

@@ -79,10 +79,10 @@ pub(super) async fn run(command: &[String]) -> Result<Secret, String> {
 async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize) -> Zeroizing<Vec<u8>> {
     // Reserves all memory first: a buffer that grows would leave a copy of the token behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(most));
-    let mut first = stream.take(u64::try_from(most).unwrap_or(u64::MAX));
+    let mut limited = stream.take(u64::try_from(most).unwrap_or(u64::MAX));
     // If the reading fails, the token is incomplete. The command's exit code or the broker reports
     // it.
-    first.read_to_end(&mut bytes).await.ok();
+    limited.read_to_end(&mut bytes).await.ok();
     bytes
 }
 

@@ -44,8 +44,9 @@ impl<'a> Attributes<'a> {
             None => (text, None),
             Some((attribute, rest)) => (attribute, Some(rest)),
         };
+
         match attribute.split_once('=') {
-            Some((found, value)) if found == name => {
+            Some((key, value)) if key == name => {
                 self.rest = rest;
                 Ok(value)
             }
@@ -61,8 +62,9 @@ impl<'a> Attributes<'a> {
         let Some(rest) = self.rest else {
             return Ok(());
         };
+
         let mut names = BTreeSet::new();
-        let all_good = rest.split(',').all(|attribute| {
+        let are_extensions = rest.split(',').all(|attribute| {
             attribute.split_once('=').is_some_and(|(name, value)| {
                 !name.is_empty()
                     && name.bytes().all(|byte| byte.is_ascii_alphabetic())
@@ -72,14 +74,15 @@ impl<'a> Attributes<'a> {
                     && names.insert(name)
             })
         });
-        if all_good {
+
+        if are_extensions {
             Ok(())
         } else {
             Err(self.malformed("extension"))
         }
     }
 
-    /// A nonce (printable ASCII but for the comma) from the attribute `r`.
+    /// The nonce in the attribute `r`: printable ASCII without a comma.
     pub(super) fn take_nonce(&mut self) -> Result<&'a str, ScramError> {
         let nonce = self.take("r", "nonce")?;
         if is_nonce(nonce) {
@@ -103,7 +106,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// A peer's message as text, if it is not longer than any good one.
+/// A peer's message as text. Fails if it is too long, or not UTF-8.
 pub(super) fn text<'a>(message: &'static str, bytes: &'a [u8]) -> Result<&'a str, ScramError> {
     if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(ScramError::TooLong {
@@ -122,19 +125,20 @@ pub(super) fn is_nonce(text: &str) -> bool {
             .all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
-/// A user name as it stands in a message: comma and equals sign have another meaning there. `None`
-/// if it cannot be said.
+/// A user name with its commas and equals signs escaped, because they separate the parts of a
+/// message. `None` if the name is empty or contains NUL.
 pub(super) fn escaped(username: &str) -> Option<String> {
-    let sayable = !username.is_empty() && !username.contains('\0');
-    // The equals sign first, or the ones of the commas would be escaped again.
-    sayable.then(|| username.replace('=', "=3D").replace(',', "=2C"))
+    let is_valid = !username.is_empty() && !username.contains('\0');
+    // Equals signs are escaped first, because the escape of a comma has one too.
+    is_valid.then(|| username.replace('=', "=3D").replace(',', "=2C"))
 }
 
-/// The user name behind its form in a message; `None` if nobody would have written it so.
+/// The reverse of [`escaped`]. `None` for a text that [`escaped`] never returns.
 pub(super) fn unescaped(name: &str) -> Option<String> {
     if name.is_empty() || name.contains(['\0', ',']) {
         return None;
     }
+
     let mut parts = name.split('=');
     let mut username = parts.next().unwrap_or_default().to_owned();
     for part in parts {

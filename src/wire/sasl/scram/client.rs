@@ -7,8 +7,8 @@ use ring::hmac;
 use zeroize::Zeroizing;
 
 use super::attributes::{Attributes, escaped, is_nonce, text};
-use super::{Iterations, Keys, ScramError, ScramHash, masked};
-use crate::sasl::quoted;
+use super::{Iterations, Keys, ScramError, ScramHash, xor};
+use crate::sasl::printable_start;
 
 const CLIENT_FIRST: &str = "client-first";
 const SERVER_FIRST: &str = "server-first";
@@ -23,6 +23,7 @@ const GS2_HEADER: &str = "n,,";
 pub struct ScramClient {
     hash: ScramHash,
     nonce: String,
+    /// The client-first message without its GS2 header.
     first_bare: String,
     progress: Progress,
 }
@@ -46,11 +47,11 @@ struct Challenge<'a> {
 }
 
 impl ScramClient {
-    /// Begins a login. `nonce` is fresh for each, from a good source, at least 24 characters of
-    /// printable ASCII without comma.
+    /// Begins a login. Each login needs a new random `nonce` of at least 24 characters of printable
+    /// ASCII without a comma.
     ///
     /// Fails if the nonce has other characters, and if the user name is empty or contains NUL.
-    /// Kafka's brokers know no other user names than ASCII.
+    /// Kafka's brokers accept only ASCII user names.
     pub fn new(
         hash: ScramHash,
         username: &str,
@@ -61,10 +62,12 @@ impl ScramClient {
             message: CLIENT_FIRST,
             field,
         };
+
         let name = escaped(username).ok_or_else(|| malformed("user name"))?;
         if !is_nonce(nonce) {
             return Err(malformed("nonce"));
         }
+
         Ok(Self {
             hash,
             nonce: nonce.to_owned(),
@@ -106,10 +109,10 @@ impl ScramClient {
         let without_proof = format!("c={binding},r={nonce}");
         let auth_message = format!("{},{server_first},{without_proof}", self.first_bare);
         let signature = self.hash.hmac(&keys.stored, auth_message.as_bytes());
-        let proof = masked(&keys.client, &signature);
+        let proof = xor(&keys.client, &signature);
 
-        // Two bytes of text are enough for each byte in base64; reserved as a whole, so that no
-        // piece is left behind.
+        // Base64 needs at most two characters for each byte. All memory is reserved first, because
+        // a buffer that grows would leave pieces of the proof behind.
         let bytes = proof.len().saturating_mul(2).saturating_add(3);
         let bytes = bytes.saturating_add(without_proof.len());
         let mut message = Zeroizing::new(String::with_capacity(bytes));
@@ -193,15 +196,15 @@ impl std::fmt::Debug for ScramClient {
     }
 }
 
-/// An error if the server sends one. The RFC has it in server-final; some servers do not wait for
-/// that.
+/// Fails if the message is an error of the server. The RFC allows an error only in server-final,
+/// but some servers send it in server-first.
 fn fail_if_refused(text: &str) -> Result<(), ScramError> {
     match text.strip_prefix("e=") {
         None => Ok(()),
         Some(reason) => {
             let reason = reason.split(',').next().unwrap_or_default();
             Err(ScramError::Refused {
-                reason: quoted(reason.as_bytes()),
+                reason: printable_start(reason.as_bytes()),
             })
         }
     }

@@ -23,7 +23,8 @@ const MAX_TEXT_BYTES: usize = 512;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CredentialError {
-    /// The password is empty, or has a NUL: HMAC may not tell it from one without.
+    /// The password is empty or contains NUL. HMAC pads a short key with NULs, so two passwords
+    /// could have the same keys.
     #[error("the password is empty or contains NUL")]
     Password,
     /// More text than any credential has.
@@ -46,8 +47,8 @@ pub enum CredentialError {
 /// Salt, iterations and the two keys that a server needs. The password is not in it, but it must be
 /// kept secret: an attacker could guess passwords with it at leisure, and pose as the server.
 ///
-/// The text form is `SCRAM-SHA-512$<iterations>:<salt>$<stored key>$<server
-/// key>`, the last three in base64. `Display` writes it; `Debug` shows stars instead of the keys.
+/// The text form is `SCRAM-SHA-512$<iterations>:<salt>$<stored key>$<server key>`, the last three
+/// in base64. `Display` writes it; `Debug` shows stars instead of the keys.
 #[derive(Clone)]
 pub struct ScramCredential {
     hash: ScramHash,
@@ -71,6 +72,7 @@ impl ScramCredential {
         if password.is_empty() || password.contains('\0') {
             return Err(CredentialError::Password);
         }
+
         let keys = Keys::derive(hash, password.as_bytes(), &salt, iterations);
         Ok(Self {
             hash,
@@ -100,6 +102,7 @@ impl ScramCredential {
         for (to, from) in salt.iter_mut().zip(invented("salt").iter()) {
             *to = *from;
         }
+
         Self {
             hash,
             salt,
@@ -114,8 +117,8 @@ impl ScramCredential {
     /// [`Iterations`].
     pub fn verify_password(&self, password: &str) -> bool {
         let keys = Keys::derive(self.hash, password.as_bytes(), &self.salt, self.iterations);
-        // HMAC fills short keys up with zeros: to it, a password with NULs behind it is the same.
-        self.hash.same(&self.stored_key, &keys.stored) && !password.contains('\0')
+        // HMAC pads a short key with zeros, so a password with NULs at its end has the same keys.
+        self.hash.are_keys_equal(&self.stored_key, &keys.stored) && !password.contains('\0')
     }
 
     /// The hash it was made with.
@@ -148,8 +151,12 @@ impl PartialEq for ScramCredential {
         self.hash == other.hash
             && self.salt == other.salt
             && self.iterations == other.iterations
-            && self.hash.same(&self.stored_key, &other.stored_key)
-            && self.hash.same(&self.server_key, &other.server_key)
+            && self
+                .hash
+                .are_keys_equal(&self.stored_key, &other.stored_key)
+            && self
+                .hash
+                .are_keys_equal(&self.server_key, &other.server_key)
     }
 }
 

@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 
 use super::{MAX_MESSAGE_BYTES, Mechanism};
 
-/// The hash below SCRAM.
+/// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ScramHash {
     /// SHA-256, keys of 32 bytes.
@@ -79,9 +79,9 @@ impl ScramHash {
         Zeroizing::new(tag.as_ref().to_vec())
     }
 
-    /// Whether two keys are the same, in a time that does not tell how much of them is. The library
-    /// compares only MACs in constant time, so those are compared.
-    fn same(self, expected: &[u8], given: &[u8]) -> bool {
+    /// Compares two keys in constant time. The library does that only for MACs, so the MACs of both
+    /// keys are compared.
+    fn are_keys_equal(self, expected: &[u8], given: &[u8]) -> bool {
         let key = self.hmac_key(expected);
         hmac::verify(&key, given, hmac::sign(&key, expected).as_ref()).is_ok()
     }
@@ -91,9 +91,9 @@ impl ScramHash {
 /// configuration.
 ///
 /// The lower bound is Kafka's. Kafka does not create credentials with more than 16,384; the upper
-/// bound here is four times that, which leaves room for other brokers. A server names the count and
-/// the client pays for it, so there is a price to any bound: 65,536 rounds of SHA-512 took 0.4 s in
-/// a debug build on a busy machine, and take less in a release build.
+/// bound here is four times that, which leaves room for other brokers. The server chooses the count
+/// and the client does the work, so the upper bound limits what a server can demand: 65,536
+/// iterations of SHA-512 took 0.4 s in a debug build on a busy machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Iterations(NonZeroU32);
 
@@ -130,7 +130,7 @@ impl Iterations {
     }
 }
 
-/// An iteration count that is too small to protect a password, or too large to be paid for.
+/// An iteration count that is too small to protect a password, or that takes too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{count} SCRAM iterations, only {} to {} are taken",
@@ -142,7 +142,7 @@ pub struct IterationsError {
     pub count: u32,
 }
 
-/// Why an exchange failed. No part of a peer's message is quoted, but for the error text it sends.
+/// Why an exchange failed. The error quotes no part of a peer's message except its error text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ScramError {
@@ -174,7 +174,7 @@ pub enum ScramError {
         /// Which message.
         message: &'static str,
     },
-    /// The client wants channel binding, or does not repeat what it said of it.
+    /// The client wants channel binding, or its two messages disagree about it.
     #[error("the client asks for channel binding, or changed its mind about it")]
     ChannelBinding,
     /// The client wants to act as somebody else.
@@ -200,7 +200,7 @@ pub enum ScramError {
     /// The server says that the login failed.
     #[error("the server refuses the login: {reason}")]
     Refused {
-        /// The start of its words, printable.
+        /// The start of the server's error text, in printable characters.
         reason: String,
     },
     /// The server does not know the password: it is not the server that it should be.
@@ -209,7 +209,7 @@ pub enum ScramError {
     /// The client does not know the password, or the user is unknown.
     #[error("the client did not prove that it knows the password")]
     Proof,
-    /// A message that is not due now. An exchange that failed stays so.
+    /// A message out of order. After a failure, every further message gets this error.
     #[error("a {message} message is not due in this exchange")]
     OutOfTurn {
         /// Which message.
@@ -225,7 +225,7 @@ struct Keys {
 }
 
 impl Keys {
-    /// Computes them; this is what the iterations make slow.
+    /// Computes the keys, which takes as long as the iterations demand.
     fn derive(hash: ScramHash, password: &[u8], salt: &[u8], iterations: Iterations) -> Self {
         let algorithm = match hash {
             ScramHash::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
@@ -243,8 +243,9 @@ impl Keys {
     }
 }
 
-/// A key hidden under a signature, and back (RFC 5802, section 3: XOR).
-fn masked(key: &[u8], signature: &[u8]) -> Zeroizing<Vec<u8>> {
+/// A client key XOR a signature is the proof, and the proof XOR the signature is the key again
+/// (RFC 5802, section 3).
+fn xor(key: &[u8], signature: &[u8]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(key.iter().zip(signature).map(|(k, s)| k ^ s).collect())
 }
 
@@ -280,9 +281,9 @@ mod tests {
     #[test]
     fn keys_are_the_same_only_as_a_whole() {
         for hash in [ScramHash::Sha256, ScramHash::Sha512] {
-            assert!(hash.same(b"key", b"key"));
+            assert!(hash.are_keys_equal(b"key", b"key"));
             for other in [&b"kez"[..], b"ke", b"key\0", b""] {
-                assert!(!hash.same(b"key", other));
+                assert!(!hash.are_keys_equal(b"key", other));
             }
         }
     }

@@ -1,13 +1,13 @@
-//! SCRAM, the server's side: who logs in, a challenge, a verdict. Must not look credentials up, and
-//! must not tell an unknown user from a wrong password: for one that is unknown, the caller gives
-//! [`ScramCredential::unknown_user`].
+//! SCRAM, the server's side: reads the user name, sends a challenge and verifies the proof. Must
+//! not look credentials up, and must not tell an unknown user from a wrong password: for an unknown
+//! user, the caller gives [`ScramCredential::unknown_user`].
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use super::attributes::{Attributes, is_nonce, text, unescaped};
-use super::{ScramCredential, ScramError, ScramHash, masked};
+use super::{ScramCredential, ScramError, ScramHash, xor};
 
 const CLIENT_FIRST: &str = "client-first";
 const SERVER_FIRST: &str = "server-first";
@@ -18,6 +18,7 @@ const CLIENT_FINAL: &str = "client-final";
 pub struct ScramServer {
     hash: ScramHash,
     gs2_header: String,
+    /// The client-first message without its GS2 header.
     first_bare: String,
     client_nonce: String,
     challenge: Option<Challenge>,
@@ -32,9 +33,8 @@ struct Challenge {
 impl ScramServer {
     /// Reads client-first. Returns the exchange and the user name that the client claims.
     ///
-    /// As in Kafka, only a client that does not ask for channel binding is taken, and an
-    /// authorization id only if it is the user name. Extensions are read over, among them Kafka's
-    /// `tokenauth`.
+    /// As in Kafka, a client must not ask for channel binding, and an authorization id must be the
+    /// user name. Extensions are skipped, among them Kafka's `tokenauth`.
     pub fn start(hash: ScramHash, client_first: &[u8]) -> Result<(Self, String), ScramError> {
         let malformed = |field| ScramError::Malformed {
             message: CLIENT_FIRST,
@@ -49,8 +49,8 @@ impl ScramServer {
             return Err(malformed("header"));
         };
         if binding != "n" {
-            let asked_for = binding == "y" || binding.starts_with("p=");
-            return Err(if asked_for {
+            let wants_binding = binding == "y" || binding.starts_with("p=");
+            return Err(if wants_binding {
                 ScramError::ChannelBinding
             } else {
                 malformed("header")
@@ -83,8 +83,8 @@ impl ScramServer {
         Ok((server, username))
     }
 
-    /// The server-first message. `server_nonce` is fresh for each login, from a good source, at
-    /// least 24 characters of printable ASCII without comma.
+    /// The server-first message. Each login needs a new random `server_nonce` of at least 24
+    /// characters of printable ASCII without a comma.
     ///
     /// Fails if the nonce has other characters, if the credential is for another hash, and if there
     /// was a challenge already.
@@ -154,7 +154,7 @@ impl ScramServer {
                 field: "proof",
             })?;
 
-        // The header a second time, now under the proof: nobody changed it on the way.
+        // The client repeats its header under the proof, which reveals a change on the way.
         if *binding != self.gs2_header.as_bytes() {
             return Err(ScramError::ChannelBinding);
         }
@@ -172,9 +172,12 @@ impl ScramServer {
         let signature = self
             .hash
             .hmac(credential.stored_key(), auth_message.as_bytes());
-        let client_key = masked(&proof, &signature);
+        let client_key = xor(&proof, &signature);
         let stored_key = self.hash.digest(&client_key);
-        if !self.hash.same(credential.stored_key(), &stored_key) {
+        if !self
+            .hash
+            .are_keys_equal(credential.stored_key(), &stored_key)
+        {
             return Err(ScramError::Proof);
         }
 

@@ -80,8 +80,8 @@ impl Environment {
         (!value.is_empty()).then_some(value)
     }
 
-    /// The path of a file with a secret. The error is for a variable that has the secret itself,
-    /// because later errors show the path.
+    /// The path in a variable that names a file with a secret. Fails if the variable seems to hold
+    /// the secret itself, because later errors would show it as a path.
     pub(super) fn secret_file(&self, variable: &str) -> Result<Option<PathBuf>, String> {
         let value = self.get(variable);
         let is_content = |value: &str| {
@@ -117,11 +117,11 @@ pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
     let file = tokio::fs::File::open(path).await;
     let file = file.map_err(|error| unreadable(&error.to_string()))?;
 
-    let mut first = file.take(LARGEST_FILE_BYTES + 1);
+    let mut limited = file.take(LARGEST_FILE_BYTES + 1);
     let mut bytes = Zeroizing::new(Vec::new());
-    let read = first.read_to_end(&mut bytes).await;
+    let read = limited.read_to_end(&mut bytes).await;
     read.map_err(|error| unreadable(&error.to_string()))?;
-    if first.limit() == 0 {
+    if limited.limit() == 0 {
         return Err(unreadable("it is larger than 1 MiB"));
     }
 

@@ -38,10 +38,11 @@ pub(super) struct Signer<'s> {
 impl Signer<'_> {
     /// The token for OAUTHBEARER. `agent` names this program in Amazon's logs.
     pub(super) fn msk_token(&self, agent: &str) -> Secret {
-        // Only the broker requests this URL.
+        // truemirror never sends a request to this host. The broker does, to verify the token.
         let host = format!("kafka.{}.amazonaws.com", self.region);
         let action = [("Action", "kafka-cluster:Connect")];
         let query = self.query("kafka-cluster", &host, "/", &action);
+
         let agent = form(&[("User-Agent", agent)]);
         let url = Zeroizing::new(format!("https://{host}/?{}&{}", *query, *agent));
         BASE64_URL_SAFE_NO_PAD.encode(url.as_bytes()).into()
@@ -55,8 +56,8 @@ impl Signer<'_> {
         path: &str,
         parameters: &[(&str, &str)],
     ) -> Zeroizing<String> {
-        let time = humantime::format_rfc3339_seconds(self.now).to_string();
-        let time = time.replace(['-', ':'], "");
+        let rfc_3339 = humantime::format_rfc3339_seconds(self.now).to_string();
+        let time = rfc_3339.replace(['-', ':'], "");
         let day = time.split('T').next().unwrap_or_default();
         let scope = format!("{day}/{}/{service}/aws4_request", self.region);
 
@@ -74,24 +75,39 @@ impl Signer<'_> {
             fields.push(("X-Amz-Security-Token", token.expose()));
         }
 
-        let mut sorted = fields.clone();
-        sorted.sort_unstable();
-        let query = form(&sorted);
-        let body = sha256("");
-        let request = format!("GET\n{path}\n{}\nhost:{host}\n\nhost\n{body}", *query);
-        let request = Zeroizing::new(request);
-        let signed = format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256(&request));
+        let request_hash = sha256(&canonical_request(host, path, &fields));
+        let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request_hash}");
+        let key = self.signing_key(day, service);
+        let signature = hex(hmac::sign(&key, string_to_sign.as_bytes()).as_ref());
 
+        fields.push(("X-Amz-Signature", signature.as_str()));
+        form(&fields)
+    }
+
+    /// The key for one day, region and service, derived from the secret key.
+    fn signing_key(&self, day: &str, service: &str) -> hmac::Key {
         let secret = Zeroizing::new(format!("AWS4{}", self.credentials.secret_key.expose()));
         let mut key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         for part in [day, self.region, service, "aws4_request"] {
             let next = hmac::sign(&key, part.as_bytes());
             key = hmac::Key::new(hmac::HMAC_SHA256, next.as_ref());
         }
-        let signature = hex(hmac::sign(&key, signed.as_bytes()).as_ref());
-        fields.push(("X-Amz-Signature", signature.as_str()));
-        form(&fields)
+        key
     }
+}
+
+/// The form of a GET request that the signature covers: the sorted query, the header `host`, and
+/// the hash of the empty body.
+fn canonical_request(host: &str, path: &str, fields: &[(&str, &str)]) -> Zeroizing<String> {
+    let mut sorted = fields.to_vec();
+    sorted.sort_unstable();
+    let query = form(&sorted);
+
+    let body_hash = sha256("");
+    Zeroizing::new(format!(
+        "GET\n{path}\n{}\nhost:{host}\n\nhost\n{body_hash}",
+        *query
+    ))
 }
 
 fn sha256(text: &str) -> String {
