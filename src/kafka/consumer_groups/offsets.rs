@@ -259,37 +259,57 @@ async fn fetch_committed(
     open_commits: OpenCommits,
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let require_stable = open_commits == OpenCommits::Refuse;
     let version = connection.version_of::<OffsetFetchRequest>()?;
-    if version < FIRST_BATCHED_OFFSET_FETCH {
-        let calls = groups.iter().map(async |group| {
-            let request = OffsetFetchRequest::default()
-                .with_group_id(text(group))
-                .with_topics(None)
-                .with_require_stable(require_stable);
-            let response = connection.call(&request, timeout).await?;
-            let partitions = response.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|partition| FetchedOffset {
-                    topic: &topic.name,
-                    partition: partition.partition_index,
-                    offset: partition.committed_offset,
-                    metadata: partition.metadata.as_ref(),
-                    error_code: ErrorCode(partition.error_code),
-                })
-            });
-            let offsets = group_offsets(response.error_code, partitions);
-            Ok((Arc::clone(group), offsets))
-        });
-        return join_all(calls).await.into_iter().collect();
+    if version >= FIRST_BATCHED_OFFSET_FETCH {
+        return fetch_batched(connection, groups, open_commits, timeout).await;
     }
 
+    let calls = groups
+        .iter()
+        .map(|group| fetch_single(connection, group, open_commits, timeout));
+    join_all(calls).await.into_iter().collect()
+}
+
+/// OffsetFetch in the version for one group.
+async fn fetch_single(
+    connection: &Connection,
+    group: &Arc<str>,
+    open_commits: OpenCommits,
+    timeout: Duration,
+) -> Result<(Arc<str>, GroupOffsets), RequestError> {
+    let request = OffsetFetchRequest::default()
+        .with_group_id(text(group))
+        .with_topics(None)
+        .with_require_stable(open_commits == OpenCommits::Refuse);
+
+    let response = connection.call(&request, timeout).await?;
+    let partitions = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| FetchedOffset {
+            topic: &topic.name,
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            metadata: partition.metadata.as_ref(),
+            error_code: ErrorCode(partition.error_code),
+        })
+    });
+    let offsets = group_offsets(response.error_code, partitions);
+    Ok((Arc::clone(group), offsets))
+}
+
+/// OffsetFetch in a version for several groups.
+async fn fetch_batched(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    open_commits: OpenCommits,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
     let requested = groups.iter().map(|group| {
         let requested = OffsetFetchRequestGroup::default().with_group_id(text(group));
         requested.with_topics(None)
     });
     let request = OffsetFetchRequest::default()
         .with_groups(requested.collect())
-        .with_require_stable(require_stable);
+        .with_require_stable(open_commits == OpenCommits::Refuse);
 
     let response = connection.call(&request, timeout).await?;
     let groups = response.groups.iter().map(|group| {

@@ -409,24 +409,24 @@ impl GroupMember {
             }
 
             tokio::select! {
-                            () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
-                            () = self.mailbox.given_up.notified() => {}
-                            () = self.mailbox.reconfigured.notified() => {
-                                self.options.identity.config_fingerprint = self.mailbox.config_fingerprint();
-                                return Ok("the configuration has changed");
-                            }
-                            () = until(self.give_up_by) => self.force_release(),
-                            () = until(self.work_check_due) => {
-                                if self.needs_rebalance() {
-                                    return Ok("the work or its leaders have changed");
-                                }
-                            }
-                            () = self.mailbox.offered.notified() => self.schedule_work_check(),
-            changed = self.work.changed(), if self.work_may_change => {
-                                self.work_may_change = changed.is_ok();
-                                self.schedule_work_check();
-                            }
-                        }
+                () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
+                () = self.mailbox.given_up.notified() => {}
+                () = self.mailbox.reconfigured.notified() => {
+                    self.options.identity.config_fingerprint = self.mailbox.config_fingerprint();
+                    return Ok("the configuration has changed");
+                }
+                () = until(self.give_up_by) => self.force_release(),
+                () = until(self.work_check_due) => {
+                    if self.needs_rebalance() {
+                        return Ok("the work or its leaders have changed");
+                    }
+                }
+                () = self.mailbox.offered.notified() => self.schedule_work_check(),
+                changed = self.work.changed(), if self.work_may_change => {
+                    self.work_may_change = changed.is_ok();
+                    self.schedule_work_check();
+                }
+            }
         }
     }
 

@@ -26,12 +26,16 @@ pub(super) struct Offering {
 
 /// The offer of a member; `None` if its version sends none.
 pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
-    let topic = |topic: &MemberTopic| OfferedTopic {
-        name: Arc::clone(&topic.name),
-        leaders: (topic.leaders.iter())
-            .map(|leader| Some(*leader).filter(|leader| leader.0 >= 0))
-            .collect(),
-        is_active: topic.active,
+    let topic = |topic: &MemberTopic| {
+        let leaders = topic
+            .leaders
+            .iter()
+            .map(|leader| (leader.0 >= 0).then_some(*leader));
+        OfferedTopic {
+            name: Arc::clone(&topic.name),
+            leaders: leaders.collect(),
+            is_active: topic.active,
+        }
     };
     let mirrors = data.mirrors.iter().map(|mirror| {
         let topics = mirror.topics.as_ref();
@@ -48,16 +52,22 @@ pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
 }
 
 fn write_offer(offer: &Offer, data: &mut MemberData) {
-    let topic = |topic: &OfferedTopic| MemberTopic {
-        name: Arc::clone(&topic.name),
-        leaders: (topic.leaders.iter())
-            .map(|leader| leader.unwrap_or(BrokerId(-1)))
-            .collect(),
-        active: topic.is_active,
+    let topic = |topic: &OfferedTopic| {
+        let leaders = topic
+            .leaders
+            .iter()
+            .map(|leader| leader.unwrap_or(BrokerId(-1)));
+        MemberTopic {
+            name: Arc::clone(&topic.name),
+            leaders: leaders.collect(),
+            active: topic.is_active,
+        }
     };
     let mirrors = offer.mirrors.iter().map(|(name, topics)| MemberMirror {
         name: Arc::clone(name),
-        topics: (topics.as_ref()).map(|topics| topics.iter().map(topic).collect()),
+        topics: topics
+            .as_ref()
+            .map(|topics| topics.iter().map(topic).collect()),
     });
 
     data.state_topic = Some(Arc::clone(&offer.state_topic));

@@ -28,7 +28,7 @@ wire_struct! {
         incarnation_id: Uuid [0..],
         /// The listeners of this broker.
         listeners: Vec<Listener> [0..],
-/// The features that this broker supports.
+        /// The features that this broker supports.
         features: Vec<Feature> [0..],
         /// The rack which this broker is in.
         rack: Option<Arc<str>> [0..],
@@ -42,7 +42,7 @@ wire_struct! {
 }
 
 wire_struct! {
-/// A listener of the broker.
+    /// A listener of the broker.
     pub struct Listener {
         /// The name of the endpoint.
         name: Arc<str> [0..],
@@ -56,7 +56,7 @@ wire_struct! {
 }
 
 wire_struct! {
-/// A feature that the broker supports, with the range of its levels.
+    /// A feature that the broker supports, with the range of its levels.
     pub struct Feature {
         /// The feature name.
         name: Arc<str> [0..],

@@ -38,9 +38,24 @@ const GSS_CHECKSUM: u32 = 0x8003;
 /// The lifetime that is requested. The KDC shortens it to its own limit.
 const LIFETIME: Duration = Duration::from_secs(86_400);
 
+// The error codes of a KDC (RFC 4120, 7.5.9).
+const CLIENT_UNKNOWN: u32 = 6;
+const SERVICE_UNKNOWN: u32 = 7;
+const NEVER_VALID: u32 = 11;
+const KEY_TYPE_UNSUPPORTED: u32 = 14;
+const CLIENT_REVOKED: u32 = 18;
+const KEY_EXPIRED: u32 = 23;
+const PREAUTH_FAILED: u32 = 24;
+const PREAUTH_REQUIRED: u32 = 25;
+const BAD_INTEGRITY: u32 = 31;
+const TICKET_EXPIRED: u32 = 32;
+const TICKET_NOT_YET_VALID: u32 = 33;
+const CLOCK_SKEW: u32 = 37;
+const WRONG_REALM: u32 = 68;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MessageError {
-    /// The error code of the KDC (RFC 4120, 7.5.9).
+    /// The error code of the KDC.
     Refused(u32),
     Invalid(String),
 }
@@ -52,22 +67,25 @@ impl MessageError {
             Self::Refused(code) => code,
             Self::Invalid(why) => return why,
         };
+
         match code {
-            6 | 68 => {
+            CLIENT_UNKNOWN | WRONG_REALM => {
                 "the KDC does not know this principal: check its name and its realm".to_owned()
             }
-            7 => format!(
+            SERVICE_UNKNOWN => format!(
                 "the KDC does not know {service}: check the service name, and use the broker's \
                  full host name"
             ),
-            14 => {
+            KEY_TYPE_UNSUPPORTED => {
                 "the KDC has no AES key with SHA-1 for this principal or for the brokers".to_owned()
             }
-            18 | 23 => "the KDC has locked this principal, or its key has expired".to_owned(),
-            24 | 25 | 31 => {
+            CLIENT_REVOKED | KEY_EXPIRED => {
+                "the KDC has locked this principal, or its key has expired".to_owned()
+            }
+            PREAUTH_FAILED | PREAUTH_REQUIRED | BAD_INTEGRITY => {
                 "the KDC has another key than the keytab: export the keytab again".to_owned()
             }
-            11 | 32 | 33 | 37 => {
+            NEVER_VALID | TICKET_EXPIRED | TICKET_NOT_YET_VALID | CLOCK_SKEW => {
                 "the clocks of this host and of the KDC differ too much: set both".to_owned()
             }
             _ => format!("the KDC responds with error {code} of RFC 4120"),
