@@ -46,14 +46,14 @@ fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
         } else {
             None
         };
-        let Some((side, event, outcome)) = next else {
+        let Some((site_index, event, outcome)) = next else {
             return Err(Fault {
                 law: "the pair does not become ready",
                 events,
             });
         };
 
-        events.push((side, event));
+        events.push((site_index, event));
         world = match outcome {
             Ok(world) => world,
             Err(law) => return Err(Fault { law, events }),
@@ -82,10 +82,10 @@ fn search(first: World) -> Result<usize, Fault> {
             });
         }
 
-        for side in 0..2 {
+        for site_index in 0..2 {
             for event in Event::ALL {
-                let way = || [&events[..], &[(side, event)]].concat();
-                match world.after(side, event) {
+                let way = || [&events[..], &[(site_index, event)]].concat();
+                match world.after(site_index, event) {
                     Some(Ok(next)) if seen.insert(key(&next)) => due.push_back((next, way())),
                     Some(Ok(_)) | None => {}
                     Some(Err(law)) => return Err(Fault { law, events: way() }),

@@ -174,12 +174,12 @@ impl World {
     /// where the clients are.
     pub(super) fn next_without_faults(&self) -> Option<(usize, Event, Outcome)> {
         for event in Event::ALL {
-            for side in 0..2 {
-                let moves_clients = event == Event::Start && side == self.clients;
-                if let Some(outcome) = self.after(side, event)
+            for site_index in 0..2 {
+                let moves_clients = event == Event::Start && site_index == self.clients;
+                if let Some(outcome) = self.after(site_index, event)
                     && !moves_clients
                 {
-                    return Some((side, event, outcome));
+                    return Some((site_index, event, outcome));
                 }
             }
         }
@@ -187,9 +187,9 @@ impl World {
     }
 
     /// `None` if the event is not possible, or changes nothing.
-    pub(super) fn after(&self, side: usize, event: Event) -> Option<Outcome> {
+    pub(super) fn after(&self, site_index: usize, event: Event) -> Option<Outcome> {
         let mut next = self.clone();
-        if let Err(law) = next.apply(side, event)? {
+        if let Err(law) = next.apply(site_index, event)? {
             return Some(Err(law));
         }
 
@@ -200,46 +200,46 @@ impl World {
         (next != *self).then_some(Ok(next))
     }
 
-    fn apply(&mut self, side: usize, event: Event) -> Applied {
+    fn apply(&mut self, site_index: usize, event: Event) -> Applied {
         match event {
-            Event::ReadPair => self.read_pair(side).and(DONE),
-            Event::Claim => self.claim(side),
-            Event::Start => self.start(side),
-            Event::Settle => self.settle(side),
-            Event::Copy => self.copy(side),
-            Event::Restore => self.restore(side).and(DONE),
-            Event::Fence => self.fence(side),
-            Event::Repair => self.repair(side),
-            Event::Release => self.release(side),
-            Event::StoreCommands => self.store_commands(side),
-            Event::Forget => self.forget(side),
-            Event::FollowClients => self.follow_clients(side),
-            Event::AcceptCluster => self.accept_cluster(side),
-            Event::Failover => self.move_clients(side, Cause::Failover),
-            Event::Switch => self.switch(side),
-            Event::Write => self.write(side),
-            Event::StrayWrite => self.write_stray(side),
-            Event::ReleaseByHand => self.release_by_hand(side),
-            Event::CreateTopicAgain => self.create_topic_again(side),
-            Event::Rebuild => self.rebuild(side),
+            Event::ReadPair => self.read_pair(site_index).and(DONE),
+            Event::Claim => self.claim(site_index),
+            Event::Start => self.start(site_index),
+            Event::Settle => self.settle(site_index),
+            Event::Copy => self.copy(site_index),
+            Event::Restore => self.restore(site_index).and(DONE),
+            Event::Fence => self.fence(site_index),
+            Event::Repair => self.repair(site_index),
+            Event::Release => self.release(site_index),
+            Event::StoreCommands => self.store_commands(site_index),
+            Event::Forget => self.forget(site_index),
+            Event::FollowClients => self.follow_clients(site_index),
+            Event::AcceptCluster => self.accept_cluster(site_index),
+            Event::Failover => self.move_clients(site_index, Cause::Failover),
+            Event::Switch => self.switch(site_index),
+            Event::Write => self.write(site_index),
+            Event::StrayWrite => self.write_stray(site_index),
+            Event::ReleaseByHand => self.release_by_hand(site_index),
+            Event::CreateTopicAgain => self.create_topic_again(site_index),
+            Event::Rebuild => self.rebuild(site_index),
             Event::Restart => {
                 spend(&mut self.budget.restarts)?;
-                self.sites[side].restart();
+                self.sites[site_index].restart();
                 DONE
             }
             Event::Upgrade => {
-                require(self.sites[side].is_old)?;
+                require(self.sites[site_index].is_old)?;
                 spend(&mut self.budget.upgrades)?;
-                self.sites[side].is_old = false;
-                self.sites[side].restart();
+                self.sites[site_index].is_old = false;
+                self.sites[site_index].restart();
                 DONE
             }
         }
     }
 
-    fn snapshot(&self, side: usize) -> Snapshot {
-        let here = &self.sites[side];
-        let there = &self.sites[1 - side];
+    fn snapshot(&self, site_index: usize) -> Snapshot {
+        let here = &self.sites[site_index];
+        let there = &self.sites[1 - site_index];
         let view = here.view.clone().unwrap_or_default();
         let link = match here.view {
             None => Link::Unreadable,
@@ -264,22 +264,22 @@ impl World {
             topics: [(Arc::clone(&TOPIC), facts)].into(),
             source_commands: view.new_topics,
             destination_commands: here.stored.new_topics,
-            first_active: [Direction::Destination, Direction::Source][side],
+            first_active: [Direction::Destination, Direction::Source][site_index],
             is_switching_all: false,
         }
     }
 
-    fn plan(&self, side: usize) -> Plan {
-        plan(&self.snapshot(side))
+    fn plan(&self, site_index: usize) -> Plan {
+        plan(&self.snapshot(site_index))
     }
 
-    fn topic_plan(&self, side: usize) -> TopicPlan {
-        self.plan(side).topics[&*TOPIC]
+    fn topic_plan(&self, site_index: usize) -> TopicPlan {
+        self.plan(site_index).topics[&*TOPIC]
     }
 
     /// A command does not list the source.
-    fn command(&mut self, side: usize, cause: Cause) -> Command {
-        let mut snapshot = self.snapshot(side);
+    fn command(&mut self, site_index: usize, cause: Cause) -> Command {
+        let mut snapshot = self.snapshot(site_index);
         for facts in snapshot.topics.values_mut() {
             facts.source.log = snapshot::Log::Unknown;
         }
@@ -293,11 +293,11 @@ impl World {
         }
     }
 
-    fn read_pair(&mut self, side: usize) -> Option<()> {
-        require(!self.sites[side].is_halted)?;
-        let theirs = self.sites[1 - side].stored.as_read_by_pair();
+    fn read_pair(&mut self, site_index: usize) -> Option<()> {
+        require(!self.sites[site_index].is_halted)?;
+        let theirs = self.sites[1 - site_index].stored.as_read_by_pair();
 
-        let site = &mut self.sites[side];
+        let site = &mut self.sites[site_index];
         site.view = Some(theirs);
         if let Some(take) = &mut site.take {
             take.has_read = true;
@@ -306,10 +306,10 @@ impl World {
     }
 
     /// The record of a turn that the process may begin by its view.
-    fn due_turn(&self, side: usize, is_by_operator: bool) -> Option<Commands> {
-        let site = &self.sites[side];
+    fn due_turn(&self, site_index: usize, is_by_operator: bool) -> Option<Commands> {
+        let site = &self.sites[site_index];
         if !site.is_old {
-            let planned = self.topic_plan(side);
+            let planned = self.topic_plan(site_index);
             require(is_by_operator || planned.act == Act::Claim)?;
             return planned.next_turn;
         }
@@ -319,7 +319,7 @@ impl World {
         require(if is_by_operator {
             old_version::is_free(theirs)
         } else {
-            self.sites[1 - side].log.is_some()
+            self.sites[1 - site_index].log.is_some()
                 && old_version::takes_turn(ours, theirs, site.log.is_some())
         })?;
         Some(Commands {
@@ -328,8 +328,8 @@ impl World {
         })
     }
 
-    fn begin_take(&mut self, side: usize, is_by_operator: bool) -> Applied {
-        let site = &mut self.sites[side];
+    fn begin_take(&mut self, site_index: usize, is_by_operator: bool) -> Applied {
+        let site = &mut self.sites[site_index];
         require(site.take.is_none())?;
         site.stored
             .decide(|draft| draft.claim_topic(&MIRROR, &TOPIC))?;
@@ -341,37 +341,44 @@ impl World {
     }
 
     /// A round also settles the claim of a killed process.
-    fn claim(&mut self, side: usize) -> Applied {
-        let record = self.sites[side].stored.record.as_ref();
+    fn claim(&mut self, site_index: usize) -> Applied {
+        let record = self.sites[site_index].stored.record.as_ref();
         let has_claim = record.is_some_and(|record| record.claim.is_some());
-        require(has_claim || self.due_turn(side, false).is_some())?;
-        self.begin_take(side, false)
+        require(has_claim || self.due_turn(site_index, false).is_some())?;
+        self.begin_take(site_index, false)
     }
 
-    fn start(&mut self, side: usize) -> Applied {
-        require(self.sites[1 - side].log.is_some() && !self.sites[side].stored.is_unfinished())?;
+    fn start(&mut self, site_index: usize) -> Applied {
+        require(
+            self.sites[1 - site_index].log.is_some()
+                && !self.sites[site_index].stored.is_unfinished(),
+        )?;
 
         // `status` reads both state topics.
         let mut read = self.clone();
         read.read_pair(0);
         read.read_pair(1);
-        let prints_command = |side: usize| {
-            let act = read.topic_plan(side).act;
-            !self.sites[side].is_old && matches!(act, Act::Wait(reason) if reason.needs_operator())
+        let prints_command = |site_index: usize| {
+            let act = read.topic_plan(site_index).act;
+            !self.sites[site_index].is_old
+                && matches!(act, Act::Wait(reason) if reason.needs_operator())
         };
         require((0..2).any(prints_command))?;
 
-        self.read_pair(side)?;
-        self.due_turn(side, true)?;
-        self.begin_take(side, true)
+        self.read_pair(site_index)?;
+        self.due_turn(site_index, true)?;
+        self.begin_take(site_index, true)
     }
 
-    fn settle(&mut self, side: usize) -> Applied {
-        let take = self.sites[side].take.take().filter(|take| take.has_read)?;
-        let turn = self.due_turn(side, take.is_by_operator);
-        let continues = self.topic_plan(side).phase_of_pair.has_turn();
+    fn settle(&mut self, site_index: usize) -> Applied {
+        let take = self.sites[site_index]
+            .take
+            .take()
+            .filter(|take| take.has_read)?;
+        let turn = self.due_turn(site_index, take.is_by_operator);
+        let continues = self.topic_plan(site_index).phase_of_pair.has_turn();
 
-        let site = &mut self.sites[side];
+        let site = &mut self.sites[site_index];
         let theirs = site.view.as_ref().and_then(|view| view.record.clone());
         let commands_before = site.stored.commands;
         let is_started = site.stored.decide(|draft| {
@@ -392,24 +399,24 @@ impl World {
         }
 
         if is_started && take.is_by_operator {
-            self.clients = 1 - side;
+            self.clients = 1 - site_index;
             self.is_command_lost = false;
         }
         DONE
     }
 
-    fn create_topic(&mut self, side: usize) {
-        self.sites[side].log = Some(Log {
-            id: TopicId([1 + self.generation * 2 + u8::from(side == 1); 16]),
+    fn create_topic(&mut self, site_index: usize) {
+        self.sites[site_index].log = Some(Log {
+            id: TopicId([1 + self.generation * 2 + u8::from(site_index == 1); 16]),
             records: Vec::new(),
         });
     }
 
     /// The logs of the source and of the destination, unless the mirror has stopped or one of its
     /// topics was replaced.
-    fn copied_logs(&self, side: usize) -> Option<(&Log, Option<&Log>)> {
-        let site = &self.sites[side];
-        let source = self.sites[1 - side].log.as_ref()?;
+    fn copied_logs(&self, site_index: usize) -> Option<(&Log, Option<&Log>)> {
+        let site = &self.sites[site_index];
+        let source = self.sites[1 - site_index].log.as_ref()?;
         let is_replaced = |record: &TopicValue| {
             record.is_held() && is_gone(record.source_topic_id, Some(source.id))
         };
@@ -418,24 +425,24 @@ impl World {
         Some((source, site.log.as_ref()))
     }
 
-    fn copy(&mut self, side: usize) -> Applied {
-        let site = &self.sites[side];
+    fn copy(&mut self, site_index: usize) -> Applied {
+        let site = &self.sites[site_index];
         let is_stopped = site.stored.record.is_some() && !site.stored.is_copying();
         require(!is_stopped)?;
         require(if site.is_old {
             site.stored.is_copying()
         } else {
-            self.topic_plan(side).act == Act::Copy
+            self.topic_plan(site_index).act == Act::Copy
         })?;
 
-        let (source, destination) = self.copied_logs(side)?;
+        let (source, destination) = self.copied_logs(site_index)?;
         require(destination.is_none_or(|copy| source.records.starts_with(&copy.records)))?;
         let source = source.clone();
         if destination.is_none() {
-            self.create_topic(side);
+            self.create_topic(site_index);
         }
 
-        let site = &mut self.sites[side];
+        let site = &mut self.sites[site_index];
         let copy = site.log.as_mut()?;
         copy.records = source.records;
         let held = TopicValue {
@@ -456,8 +463,8 @@ impl World {
     }
 
     /// Completes a stop. It needs nothing of the other site.
-    fn restore(&mut self, side: usize) -> Option<()> {
-        let site = &mut self.sites[side];
+    fn restore(&mut self, site_index: usize) -> Option<()> {
+        let site = &mut self.sites[site_index];
         let mut record = site
             .stored
             .record
@@ -473,34 +480,34 @@ impl World {
         Some(())
     }
 
-    fn fence(&mut self, side: usize) -> Applied {
+    fn fence(&mut self, site_index: usize) -> Applied {
         require(
-            self.sites[side].stored.is_copying()
-                && !self.sites[side].is_fenced
-                && !self.sites[side].is_old,
+            self.sites[site_index].stored.is_copying()
+                && !self.sites[site_index].is_fenced
+                && !self.sites[site_index].is_old,
         )?;
-        self.read_pair(side)?;
-        let standby = self.topic_plan(side).fence.ok()?;
+        self.read_pair(site_index)?;
+        let standby = self.topic_plan(site_index).fence.ok()?;
 
         let change = FenceChange::Deny(standby, vec!["User:application".into()]);
-        let site = &mut self.sites[side];
+        let site = &mut self.sites[site_index];
         site.stored
             .decide(|draft| draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), change)]));
         site.is_fenced = true;
 
-        if side == self.clients && !self.is_command_lost {
+        if site_index == self.clients && !self.is_command_lost {
             return Some(Err(LOCKS_OUT));
         }
         DONE
     }
 
     /// The vetoes of the logs are left out, so the direction alone must keep the records.
-    fn repair(&mut self, side: usize) -> Applied {
-        require(self.sites[side].stored.is_copying())?;
-        self.read_pair(side)?;
-        require(self.sites[side].is_old || self.topic_plan(side).repair.is_ok())?;
+    fn repair(&mut self, site_index: usize) -> Applied {
+        require(self.sites[site_index].stored.is_copying())?;
+        self.read_pair(site_index)?;
+        require(self.sites[site_index].is_old || self.topic_plan(site_index).repair.is_ok())?;
 
-        let (source, copy) = self.copied_logs(side)?;
+        let (source, copy) = self.copied_logs(site_index)?;
         let copy = copy?;
         let pairs = copy.records.iter().zip(&source.records);
         let common = pairs
@@ -508,36 +515,43 @@ impl World {
             .count();
         require(common < copy.records.len())?;
 
-        self.sites[side].log.as_mut()?.records.truncate(common);
-        if side == self.clients && (!self.is_command_lost || self.is_all_old()) {
+        self.sites[site_index]
+            .log
+            .as_mut()?
+            .records
+            .truncate(common);
+        if site_index == self.clients && (!self.is_command_lost || self.is_all_old()) {
             return Some(Err(REMOVES_RECORDS));
         }
         DONE
     }
 
-    fn release(&mut self, side: usize) -> Applied {
-        require(self.sites[side].has_lost_configs && self.topic_plan(side).act == Act::Release)?;
-        let command = self.command(side, Cause::Release);
-        let stored = &mut self.sites[side].stored;
+    fn release(&mut self, site_index: usize) -> Applied {
+        require(
+            self.sites[site_index].has_lost_configs
+                && self.topic_plan(site_index).act == Act::Release,
+        )?;
+        let command = self.command(site_index, Cause::Release);
+        let stored = &mut self.sites[site_index].stored;
         stored.decide(|draft| draft.release_topics(&MIRROR, vec![Arc::clone(&TOPIC)], &command));
         DONE
     }
 
-    fn store_commands(&mut self, side: usize) -> Applied {
-        require(!self.sites[side].is_old)?;
-        self.read_pair(side)?;
-        let updates = self.plan(side).updates;
+    fn store_commands(&mut self, site_index: usize) -> Applied {
+        require(!self.sites[site_index].is_old)?;
+        self.read_pair(site_index)?;
+        let updates = self.plan(site_index).updates;
         require(!updates.is_empty())?;
-        self.sites[side]
+        self.sites[site_index]
             .stored
             .decide(|draft| draft.update_commands(&MIRROR, updates));
         DONE
     }
 
     /// Removes the record of topics that are gone, and after it the record of their commands.
-    fn forget(&mut self, side: usize) -> Applied {
-        let source = self.sites[1 - side].log.as_ref().map(|log| log.id);
-        let site = &mut self.sites[side];
+    fn forget(&mut self, site_index: usize) -> Applied {
+        let source = self.sites[1 - site_index].log.as_ref().map(|log| log.id);
+        let site = &mut self.sites[site_index];
         let destination = site.log.as_ref().map(|log| log.id);
 
         if let Some(record) = &site.stored.record {
@@ -550,13 +564,13 @@ impl World {
         DONE
     }
 
-    fn follow_clients(&mut self, side: usize) -> Applied {
-        require(self.is_all_old() && self.sites[side].stored.is_copying())?;
-        require(self.sites[side].view.as_ref()?.record.is_none())?;
-        let (source, copy) = self.copied_logs(side)?;
+    fn follow_clients(&mut self, site_index: usize) -> Applied {
+        require(self.is_all_old() && self.sites[site_index].stored.is_copying())?;
+        require(self.sites[site_index].view.as_ref()?.record.is_none())?;
+        let (source, copy) = self.copied_logs(site_index)?;
         require(source.records.is_empty() && !copy?.records.is_empty())?;
 
-        let stored = &mut self.sites[side].stored;
+        let stored = &mut self.sites[site_index].stored;
         stored.decide(|draft| {
             draft
                 .change_topic(&MIRROR, &TOPIC, TopicChange::Stop, None)
@@ -565,8 +579,8 @@ impl World {
         DONE
     }
 
-    fn accept_cluster(&mut self, side: usize) -> Applied {
-        let site = &mut self.sites[side];
+    fn accept_cluster(&mut self, site_index: usize) -> Applied {
+        let site = &mut self.sites[site_index];
         require(site.is_halted && !site.stored.is_unfinished())?;
         site.is_halted = false;
         site.forget_topic();
@@ -574,12 +588,12 @@ impl World {
         DONE
     }
 
-    fn move_clients(&mut self, side: usize, cause: Cause) -> Applied {
-        require(self.sites[side].log.is_some())?;
+    fn move_clients(&mut self, site_index: usize, cause: Cause) -> Applied {
+        require(self.sites[site_index].log.is_some())?;
         spend(&mut self.budget.commands)?;
 
-        let command = self.command(side, cause);
-        let site = &mut self.sites[side];
+        let command = self.command(site_index, cause);
+        let site = &mut self.sites[site_index];
         let command = (!site.is_old).then_some(&command);
         let options = StopOptions {
             seen_offset: None,
@@ -596,12 +610,12 @@ impl World {
         // Version 0.3.0 refuses a topic that it has never had.
         require(is_accepted || !site.is_old)?;
         self.is_command_lost = site.is_old && site.stored == before;
-        self.clients = side;
-        self.new_clients = side;
+        self.clients = site_index;
+        self.new_clients = site_index;
 
         let mut completed = self.clone();
-        completed.restore(side);
-        let site = &completed.sites[side];
+        completed.restore(site_index);
+        let site = &completed.sites[site_index];
         if !is_accepted || site.is_fenced || site.stored.is_unfinished() {
             return Some(Err(FAILOVER_FAILS));
         }
@@ -609,75 +623,78 @@ impl World {
     }
 
     /// A switch needs both sites, and either equal logs or clients that are here already.
-    fn switch(&mut self, side: usize) -> Applied {
+    fn switch(&mut self, site_index: usize) -> Applied {
         require(self.budget.commands > 0)?;
-        self.read_pair(side)?;
-        let records = |side: usize| self.sites[side].log.as_ref().map(|log| &log.records);
-        let is_complete = self.sites[side].stored.is_copying() && records(0) == records(1);
-        require(match self.topic_plan(side).direction {
+        self.read_pair(site_index)?;
+        let records =
+            |site_index: usize| self.sites[site_index].log.as_ref().map(|log| &log.records);
+        let is_complete = self.sites[site_index].stored.is_copying() && records(0) == records(1);
+        require(match self.topic_plan(site_index).direction {
             Direction::Source => is_complete,
             Direction::Destination => true,
             Direction::Conflict | Direction::Open => false,
         })?;
 
         // The cause changes only the words, and one cause halves the states.
-        self.move_clients(side, Cause::Failover)
+        self.move_clients(site_index, Cause::Failover)
     }
 
-    fn write(&mut self, side: usize) -> Applied {
-        let site = &mut self.sites[side];
+    fn write(&mut self, site_index: usize) -> Applied {
+        let site = &mut self.sites[site_index];
         let is_writable = !site.stored.is_unfinished() || site.has_lost_configs;
-        require(side == self.clients && is_writable)?;
+        require(site_index == self.clients && is_writable)?;
         spend(&mut self.budget.writes)?;
         site.log.as_mut()?.records.push(self.budget.writes);
         DONE
     }
 
-    fn write_stray(&mut self, side: usize) -> Applied {
-        let site = &mut self.sites[side];
-        require(side != self.clients && !site.is_fenced)?;
+    fn write_stray(&mut self, site_index: usize) -> Applied {
+        let site = &mut self.sites[site_index];
+        require(site_index != self.clients && !site.is_fenced)?;
         spend(&mut self.budget.stray_writes)?;
         site.log.as_mut()?.records.push(STRAY);
         DONE
     }
 
     /// The last resort of the runbook, while no process runs at this site.
-    fn release_by_hand(&mut self, side: usize) -> Applied {
-        let site = &mut self.sites[side];
+    fn release_by_hand(&mut self, site_index: usize) -> Applied {
+        let site = &mut self.sites[site_index];
         require(site.stored.was_held())?;
         spend(&mut self.budget.releases)?;
 
         site.restart();
         site.has_lost_configs = true;
         site.is_fenced = false;
-        self.clients = side;
+        self.clients = site_index;
         DONE
     }
 
     /// An administrator deletes the topic at both clusters, and creates it for the applications.
-    fn create_topic_again(&mut self, side: usize) -> Applied {
+    fn create_topic_again(&mut self, site_index: usize) -> Applied {
         let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
         // After `start` or a release by hand, the commands for the old topic and for new topics can
         // name different clusters.
         require(
-            side == self.clients && side == self.new_clients && !self.sites.iter().any(is_starting),
+            site_index == self.clients
+                && site_index == self.new_clients
+                && !self.sites.iter().any(is_starting),
         )?;
         spend(&mut self.budget.new_topics)?;
 
         self.generation += 1;
-        self.sites[1 - side].log = None;
-        self.create_topic(side);
+        self.sites[1 - site_index].log = None;
+        self.create_topic(site_index);
         DONE
     }
 
     /// The standby loses its disks and gets another cluster id.
-    fn rebuild(&mut self, side: usize) -> Applied {
-        require(side != self.clients)?;
+    fn rebuild(&mut self, site_index: usize) -> Applied {
+        require(site_index != self.clients)?;
         spend(&mut self.budget.rebuilds)?;
 
         self.generation += 1;
-        self.sites[side] = Site::default();
-        let other = &mut self.sites[1 - side];
+        self.sites[site_index] = Site::default();
+        let other = &mut self.sites[1 - site_index];
         other.is_halted = true;
         other.restart();
         DONE

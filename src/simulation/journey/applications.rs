@@ -200,15 +200,22 @@ impl Applications {
         }
     }
 
-    /// Stops the applications. Producers that crash leave their transactions open.
-    pub(super) fn stop(&mut self, crashes: bool) {
-        info!(crashes, "the applications stop");
-        if !crashes {
-            for producer in TRANSACTIONAL {
-                self.end_transaction(producer, true);
-            }
+    /// The producers commit their open transactions, and then all applications stop.
+    pub(super) fn stop(&mut self) {
+        info!(crashes = false, "the applications stop");
+        for producer in TRANSACTIONAL {
+            self.end_transaction(producer, true);
         }
+        self.halt();
+    }
 
+    /// The producers leave their transactions open.
+    pub(super) fn crash(&mut self) {
+        info!(crashes = true, "the applications stop");
+        self.halt();
+    }
+
+    fn halt(&mut self) {
         self.is_running = false;
         self.cluster.change(|state| {
             for group in GROUPS {

@@ -13,13 +13,13 @@ use crate::kafka::Kafka;
 use crate::kafka::log::Log;
 
 /// A source and its copy.
-pub(super) struct Pair<'a> {
+pub(super) struct MirroredClusters<'a> {
     pub(super) source: Kafka,
     pub(super) copy: Kafka,
     pub(super) applications: &'a Applications,
 }
 
-impl Pair<'_> {
+impl MirroredClusters<'_> {
     /// The needed records that the source has and the copy lacks.
     pub(super) fn missing(&self) -> Numbers {
         let records = |cluster: &Kafka| -> Numbers {

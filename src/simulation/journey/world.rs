@@ -79,8 +79,8 @@ impl World {
                 state.add_authorizer();
             }
             state.clock_behind_ms = clock_behind_ms;
-            state.faults.closed = failing;
-            state.faults.lost = failing;
+            state.faults.lost_requests = failing;
+            state.faults.lost_responses = failing;
             if chance(20) {
                 state
                     .defaults
@@ -168,8 +168,8 @@ impl World {
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
             state.add_cleaner(cleaner);
-            state.faults.closed = failing;
-            state.faults.lost = failing;
+            state.faults.lost_requests = failing;
+            state.faults.lost_responses = failing;
         }
 
         let settings = Settings {

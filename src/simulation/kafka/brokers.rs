@@ -24,22 +24,22 @@ const FOR_EVER: Duration = Duration::from_secs(1_000_000);
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Faults {
     /// The connection is closed before the request is carried out.
-    pub(crate) closed: f64,
-    /// The connection is closed after it was.
-    pub(crate) lost: f64,
-    /// The answer takes seconds.
-    pub(crate) late: usize,
-    /// A fetch is answered without records although there are some.
-    pub(crate) empty: usize,
+    pub(crate) lost_requests: f64,
+    /// The request is carried out, and the connection is closed before the response.
+    pub(crate) lost_responses: f64,
+    /// The response takes seconds.
+    pub(crate) late_responses: usize,
+    /// A fetch gets no records although there are some.
+    pub(crate) empty_fetches: usize,
     /// Followers take seconds to catch up.
-    pub(crate) slow: usize,
+    pub(crate) slow_followers: usize,
     /// A batch is refused for lack of a right.
-    pub(crate) denied: usize,
-    /// Control records are written, and the connection is closed seconds later without an answer.
-    pub(crate) unconfirmed: usize,
+    pub(crate) denied_batches: usize,
+    /// Control records are written, and the connection is closed seconds later without a response.
+    pub(crate) unconfirmed_markers: usize,
     /// While the request waits, the leader is deposed, loses its records above the high watermark,
     /// and is elected again.
-    pub(crate) deposed: usize,
+    pub(crate) deposed_leaders: usize,
 }
 
 impl State {
@@ -83,12 +83,12 @@ impl Kafka {
     pub(super) async fn run_broker(self, id: i32) {
         let mut is_up = self.state().brokers[&id].subscribe();
         loop {
-            let runs = *is_up.borrow_and_update();
+            let is_running = *is_up.borrow_and_update();
             tokio::select! {
                 biased;
                 _ = is_up.changed() => {}
-                () = self.clone().accept(id), if runs => {}
-                () = self.follow_guest(id), if runs => {}
+                () = self.clone().accept(id), if is_running => {}
+                () = self.follow_guest(id), if is_running => {}
             }
         }
     }
@@ -105,11 +105,18 @@ impl Kafka {
 
         let kafka = self.clone();
         self.0.running.lock().unwrap().spawn(async move {
-            let next_append =
-                |state: &mut State| state.has_unreplicated().then_some(state.faults.slow);
-            while let Some(slow) = kafka.wait_for(FOR_EVER, next_append).await {
-                let (least, spread) = if chance(slow) { (800, 3_200) } else { (1, 59) };
-                sleep(Duration::from_millis(least) + millis_below(spread)).await;
+            let next_append = |state: &mut State| {
+                state
+                    .has_unreplicated()
+                    .then_some(state.faults.slow_followers)
+            };
+            while let Some(slow_percent) = kafka.wait_for(FOR_EVER, next_append).await {
+                let delay = if chance(slow_percent) {
+                    Duration::from_millis(800) + millis_below(3_200)
+                } else {
+                    Duration::from_millis(1) + millis_below(59)
+                };
+                sleep(delay).await;
                 kafka.change(replicate);
             }
         });
@@ -117,7 +124,7 @@ impl Kafka {
 
     /// True once the logs are replicated up to their present ends; false if that takes too long, or
     /// after an election.
-    pub(super) async fn replicated(&self, timeout_ms: i32) -> bool {
+    pub(super) async fn wait_until_replicated(&self, timeout_ms: i32) -> bool {
         let ends: Vec<_> = self
             .state()
             .partitions()
@@ -155,27 +162,30 @@ impl Kafka {
         while let Some(frame) = read_frame(&mut stream).await {
             digest::add_request(self.state().port_of(node), &frame);
 
-            let thawed = |state: &mut State| (state.frozen != Some(node)).then_some(state.faults);
-            let faults = self.wait_for(FOR_EVER, thawed).await.unwrap();
+            // A frozen broker keeps the request until it thaws.
+            let faults_once_thawed =
+                |state: &mut State| (state.frozen != Some(node)).then_some(state.faults);
+            let faults = self.wait_for(FOR_EVER, faults_once_thawed).await.unwrap();
             if self.state().is_silent {
                 continue;
             }
-            if self.state().is_down(node) || happens(faults.closed) {
+            if self.state().is_down(node) || happens(faults.lost_requests) {
                 return;
             }
 
-            if chance(faults.deposed) && self.state().has_unreplicated() {
+            if chance(faults.deposed_leaders) && self.state().has_unreplicated() {
+                // The first election deposes each leader, and the second one its successor.
                 self.change(State::elect_others);
                 self.change(State::elect_others);
             }
 
             let mut frame = Reader::new(frame);
             let header = RequestHeader::decode(&mut frame).unwrap();
-            let is_unconfirmed =
-                header.api_key == WriteTxnMarkersRequest::API_KEY && chance(faults.unconfirmed);
+            let is_unconfirmed = header.api_key == WriteTxnMarkersRequest::API_KEY
+                && chance(faults.unconfirmed_markers);
             let response = self.respond(node, header, frame).await;
 
-            let delay = if is_unconfirmed || chance(faults.late) {
+            let delay = if is_unconfirmed || chance(faults.late_responses) {
                 Duration::from_millis(500) + millis_below(8_500)
             } else {
                 millis_below(4)
@@ -185,7 +195,9 @@ impl Kafka {
             if self.state().is_silent {
                 continue;
             }
-            if is_unconfirmed || happens(faults.lost) || stream.write_all(&response).await.is_err()
+            if is_unconfirmed
+                || happens(faults.lost_responses)
+                || stream.write_all(&response).await.is_err()
             {
                 return;
             }

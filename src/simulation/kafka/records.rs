@@ -84,7 +84,7 @@ impl Kafka {
     /// Waits for the followers. Without them, the successful `results` become timeouts.
     async fn confirm(&self, mut results: Vec<&mut ErrorCode>, timeout_ms: i32) {
         results.retain(|code| code.is_none());
-        if !results.is_empty() && !self.replicated(timeout_ms).await {
+        if !results.is_empty() && !self.wait_until_replicated(timeout_ms).await {
             for code in results {
                 *code = ErrorCode::REQUEST_TIMED_OUT;
             }
@@ -168,7 +168,7 @@ impl State {
     ) -> Result<PartitionData, ErrorCode> {
         let name = self.name_of(&topic.topic, topic.topic_id)?;
         let has_epochs = !self.has_lost_epochs;
-        let withholds_records = chance(self.faults.empty);
+        let withholds_records = chance(self.faults.empty_fetches);
         let is_short = chance(self.short_fetches);
 
         // A consumer may read from a follower (KIP-392).
@@ -259,7 +259,7 @@ impl State {
         index: i32,
         bytes: Bytes,
     ) -> Result<(i64, i64), ErrorCode> {
-        if self.denies_write(topic, TRUEMIRROR) || chance(self.faults.denied) {
+        if self.denies_write(topic, TRUEMIRROR) || chance(self.faults.denied_batches) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {

@@ -48,7 +48,8 @@ impl World {
     async fn leave_gap(&mut self) {
         if self.chance(50) {
             self.note("the destination's followers are slow");
-            self.destination.change(|state| state.faults.slow = 100);
+            self.destination
+                .change(|state| state.faults.slow_followers = 100);
         }
 
         self.overtake(Self::write_plain).await;

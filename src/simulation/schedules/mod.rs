@@ -209,17 +209,17 @@ impl World {
     }
 
     fn faults(&mut self) -> Faults {
-        let [closed, lost] = [0; 2].map(|_| self.rng.random_range(0.0..6.0));
+        let [lost_requests, lost_responses] = [0; 2].map(|_| self.rng.random_range(0.0..6.0));
         let mut percent = |most| self.rng.random_range(0..=most);
         Faults {
-            closed,
-            lost,
-            late: percent(4),
-            empty: percent(30),
-            slow: percent(40),
-            denied: 0,
-            unconfirmed: percent(10),
-            deposed: 0,
+            lost_requests,
+            lost_responses,
+            late_responses: percent(4),
+            empty_fetches: percent(30),
+            slow_followers: percent(40),
+            denied_batches: 0,
+            unconfirmed_markers: percent(10),
+            deposed_leaders: 0,
         }
     }
 
@@ -254,7 +254,7 @@ impl World {
             _ => {
                 let mut faults = self.faults();
                 if side == Side::Destination && self.chance(50) {
-                    faults.deposed = self.rng.random_range(0..30);
+                    faults.deposed_leaders = self.rng.random_range(0..30);
                 }
                 self.note(format!("{side}: {faults:?}"));
                 cluster.change(|state| state.faults = faults);
@@ -306,10 +306,12 @@ impl World {
     /// The destination refuses batches for a while, so the partition fails and is tried again.
     async fn deny(&mut self) {
         self.note("the destination refuses batches");
-        self.destination.change(|state| state.faults.denied = 100);
+        self.destination
+            .change(|state| state.faults.denied_batches = 100);
         self.write();
         self.pause(1_000).await;
-        self.destination.change(|state| state.faults.denied = 0);
+        self.destination
+            .change(|state| state.faults.denied_batches = 0);
     }
 
     fn thaw(&mut self, process: usize) {
@@ -344,7 +346,8 @@ impl World {
     /// The destination's leader is deposed again and again while small transactions are copied.
     async fn depose(&mut self) {
         self.note("the destination's leader is deposed and returns");
-        self.destination.change(|state| state.faults.deposed = 40);
+        self.destination
+            .change(|state| state.faults.deposed_leaders = 40);
         for _ in 0..6 {
             self.source.change(|state| {
                 let producer = ProducerId(9);
@@ -353,7 +356,8 @@ impl World {
             });
             self.pause(1_500).await;
         }
-        self.destination.change(|state| state.faults.deposed = 0);
+        self.destination
+            .change(|state| state.faults.deposed_leaders = 0);
     }
 
     /// The owner is frozen for longer than its session. The other process copies and removes

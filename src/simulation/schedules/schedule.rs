@@ -125,8 +125,9 @@ impl World {
         self.source.revive();
         if self.chance(50) {
             self.note("the destination's followers are slow, and its leader is deposed");
-            self.destination
-                .change(|state| (state.faults.slow, state.faults.deposed) = (100, 30));
+            self.destination.change(|state| {
+                (state.faults.slow_followers, state.faults.deposed_leaders) = (100, 30)
+            });
         }
     }
 
@@ -139,7 +140,7 @@ impl World {
         if self.chance(50) {
             self.note("control records get no answer");
             self.destination
-                .change(|state| state.faults.unconfirmed = 100);
+                .change(|state| state.faults.unconfirmed_markers = 100);
             self.source
                 .change(|state| state.log_mut().write(3, |delta| delta > 1, None));
         } else {
@@ -155,7 +156,7 @@ impl World {
         self.note("the source dies");
         self.source.die();
         self.destination
-            .change(|state| state.faults.unconfirmed = 0);
+            .change(|state| state.faults.unconfirmed_markers = 0);
         self.give_up_the_rest();
     }
 

@@ -18,7 +18,7 @@ impl<'w> Operator<'w> {
         let mut hosts = mirror.borrow_mut().use_three_hosts();
         hosts.rotate_left(below(3));
 
-        operator.begin();
+        operator.start_applications();
         world.mirrors[1].borrow_mut().is_installed = true;
         if chance(15) {
             cut(world, hosts);
@@ -37,7 +37,7 @@ impl<'w> Operator<'w> {
         if chance(60) {
             Box::pin(operator.await_equal_copies()).await;
             operator
-                .command(mirror, "describe", |shown: &Outcome| {
+                .repeat_command(mirror, "describe", |shown: &Outcome| {
                     shown.is_done() && !shown.output.contains("b: the source does not answer")
                 })
                 .await;

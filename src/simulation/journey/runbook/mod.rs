@@ -19,7 +19,7 @@ use truemirror_cli::operate::OperateError;
 use super::announcements::Announcements;
 use super::applications::Numbers;
 use super::deployment::{Deployment, Outcome};
-use super::promises::Pair;
+use super::promises::MirroredClusters;
 use super::world::{Events, World, abort_open_transactions};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::kafka::Kafka;
@@ -27,7 +27,7 @@ use crate::kafka::Kafka;
 /// The longest time that a step may take while processes are killed, and again without kills.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
 
-const POLL: Duration = Duration::from_millis(700);
+const POLL_PAUSE: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failover {
@@ -41,6 +41,14 @@ enum Failover {
     Unplanned,
 }
 
+/// Whether the stop of a mirror may leave records or commits behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Losses {
+    Forbidden,
+    Possible,
+}
+
+/// A mirror with the processes that run it.
 type Mirror = RefCell<Deployment>;
 
 /// The reason in a row of `describe --json`.
@@ -65,9 +73,10 @@ impl<'w> Operator<'w> {
         }
     }
 
+    /// The whole journey: two or three failovers, each with its way back.
     pub(super) async fn travel(world: &'w World) {
         let mut operator = Self::new(world);
-        operator.begin();
+        operator.start_applications();
         operator.start_mirrors().await;
         for _ in 0..2 + below(2) {
             operator.watch_mirrors().await;
@@ -77,7 +86,7 @@ impl<'w> Operator<'w> {
         operator.await_equal_copies().await;
     }
 
-    fn begin(&self) {
+    fn start_applications(&self) {
         let mut applications = self.world.applications.borrow_mut();
         (0..=below(2)).for_each(|_| applications.add_topic());
         applications.start_at(&self.world.clusters[0]);
@@ -85,16 +94,17 @@ impl<'w> Operator<'w> {
         (0..below(30)).for_each(|_| self.world.let_applications_work(Events::All));
     }
 
-    /// The mirrors from the active cluster to the end of the chain.
+    /// The mirrors from the active cluster to the end of the chain. All mirrors form a ring, and
+    /// the one that leads back into the active cluster is left out.
     fn chain(&self) -> Vec<&'w Mirror> {
         let mirrors = &self.world.mirrors;
         let ring = mirrors.iter().cycle().skip(self.active);
         ring.take(mirrors.len() - 1).collect()
     }
 
-    fn check<T>(&self, mirror: &Mirror, check: impl FnOnce(&Pair<'_>) -> T) -> T {
+    fn check<T>(&self, mirror: &Mirror, check: impl FnOnce(&MirroredClusters<'_>) -> T) -> T {
         let mirror = mirror.borrow();
-        check(&Pair {
+        check(&MirroredClusters {
             source: mirror.source.clone(),
             copy: mirror.destination.clone(),
             applications: &self.world.applications.borrow(),
@@ -103,7 +113,7 @@ impl<'w> Operator<'w> {
 
     /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a
     /// while.
-    async fn until<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
+    async fn repeat_until_ok<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
         let begun = Instant::now();
         let events = self.world.events.get();
         loop {
@@ -116,18 +126,18 @@ impl<'w> Operator<'w> {
                 Err(_) if begun.elapsed() > STEP_LIMIT => self.world.events.set(Events::None),
                 Err(_) => {}
             }
-            sleep(POLL).await;
+            sleep(POLL_PAUSE).await;
         }
     }
 
     /// Repeats a command until it ends with one of the expected outcomes.
-    async fn command(
+    async fn repeat_command(
         &self,
         mirror: &Mirror,
         words: &str,
         is_expected: impl Fn(&Outcome) -> bool,
     ) -> Outcome {
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let running = mirror.borrow().command(words);
             let outcome = running.await;
             if !is_expected(&outcome) {
@@ -141,7 +151,7 @@ impl<'w> Operator<'w> {
     /// The partitions in `describe --json`.
     async fn describe(&self, mirror: &Mirror) -> Vec<Value> {
         let outcome = self
-            .command(mirror, "describe --json", Outcome::is_done)
+            .repeat_command(mirror, "describe --json", Outcome::is_done)
             .await;
         serde_json::from_str(&outcome.output).unwrap()
     }
@@ -173,7 +183,7 @@ impl<'w> Operator<'w> {
             );
 
             let policy = mirror.borrow().settings().on_divergence;
-            let planned_logs = self.check(mirror, |pair| pair.source_logs());
+            let planned_logs = self.check(mirror, |clusters| clusters.source_logs());
             let planning = mirror.borrow().plan();
             let mut announced = Announcements::of_plan(&planning.await);
             mirror.borrow_mut().is_installed = true;
@@ -185,10 +195,12 @@ impl<'w> Operator<'w> {
                 "a way back without a difference destroys records: {destroyed:?}"
             );
 
-            // An upload of an earlier round is an obstacle too. The operator has then changed the
-            // policy for which the plan was made.
+            // An upload to tiered storage before an earlier failover is an obstacle too. The operator has
+            // then changed the policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
-            let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_logs));
+            let outdated = self.check(mirror, |clusters| {
+                clusters.may_have_converged(&planned_logs)
+            });
             assert!(
                 !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
                 "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
@@ -196,11 +208,15 @@ impl<'w> Operator<'w> {
 
             self.assert_nothing_is_lost();
             destination.state().create_denied.clear();
+
             // The next mirror of the chain must not find a source that is still catching up.
-            let behind = self.check(mirror, |pair| pair.source_ends());
-            self.until(async || self.check(mirror, |pair| pair.has_reached(&behind)))
-                .await;
+            let source_ends = self.check(mirror, |clusters| clusters.source_ends());
+            self.repeat_until_ok(async || {
+                self.check(mirror, |clusters| clusters.has_reached(&source_ends))
+            })
+            .await;
         }
+
         self.may_differ = false;
         self.world.events.set(Events::All);
     }
@@ -265,7 +281,7 @@ impl<'w> Operator<'w> {
         mirror
             .borrow_mut()
             .configure(|settings| settings.on_divergence = "recreate");
-        sleep(POLL * 4).await;
+        sleep(POLL_PAUSE * 4).await;
         let recovering = mirror.borrow().command("recover --all");
         recovering.await;
     }
@@ -274,7 +290,7 @@ impl<'w> Operator<'w> {
     /// earlier failover has stopped, unless the mirror has a pair.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
         let partitions = self.world.applications.borrow().partitions();
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let rows = self.describe(mirror).await;
             let is_stopped = |row: &Value| {
                 row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
@@ -320,7 +336,9 @@ impl<'w> Operator<'w> {
     /// After an unplanned failover, the applications create a topic again that was too new for the
     /// mirror. No record of the pair says which of the two topics is the original.
     async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
-        let outcome = self.command(mirror, "describe", Outcome::is_done).await;
+        let outcome = self
+            .repeat_command(mirror, "describe", Outcome::is_done)
+            .await;
         outcome.output.contains("no record says whose turn it is")
     }
 
@@ -370,8 +388,8 @@ impl<'w> Operator<'w> {
         let events = self.world.events.replace(Events::None);
 
         for mirror in self.chain() {
-            self.until(async || {
-                let equal = self.check(mirror, |pair| pair.has_equal_records());
+            self.repeat_until_ok(async || {
+                let equal = self.check(mirror, |clusters| clusters.has_equal_records());
                 // Tiered storage refuses a truncation, and the reason names the remedy.
                 if equal.is_err() && self.world.has_uploads() {
                     self.remove_obstacles(mirror, &self.describe(mirror).await)
@@ -382,8 +400,10 @@ impl<'w> Operator<'w> {
             .await;
             self.await_mirroring(mirror, &mut Announcements::default())
                 .await;
-            self.until(async || self.check(mirror, |pair| pair.has_equal_offsets()))
-                .await;
+            self.repeat_until_ok(async || {
+                self.check(mirror, |clusters| clusters.has_equal_offsets())
+            })
+            .await;
         }
         self.assert_nothing_is_lost();
         self.world.events.set(events);
@@ -410,20 +430,30 @@ impl<'w> Operator<'w> {
             Failover::Planned => self.await_equal_copies().await,
             Failover::Hasty | Failover::Unplanned => {}
             Failover::Paused => {
-                self.command(last, "pause --all", Outcome::is_done).await;
+                self.repeat_command(last, "pause --all", Outcome::is_done)
+                    .await;
                 sleep(millis_below(3_000)).await;
             }
         }
 
         let is_exact =
             failover == Failover::Planned || (failover == Failover::Hasty && !self.may_differ);
+        let losses = if is_exact {
+            Losses::Forbidden
+        } else {
+            Losses::Possible
+        };
         if failover != Failover::Planned {
             (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
         }
         let crashes =
             failover == Failover::Unplanned || (failover == Failover::Paused && chance(50));
 
-        self.world.applications.borrow_mut().stop(crashes);
+        if crashes {
+            self.world.applications.borrow_mut().crash();
+        } else {
+            self.world.applications.borrow_mut().stop();
+        }
         self.may_differ |= self.world.applications.borrow().has_open_transaction();
         // The retention of a stopped cluster in the middle can remove records that the end of the
         // chain lacks.
@@ -431,14 +461,15 @@ impl<'w> Operator<'w> {
 
         if failover == Failover::Unplanned {
             self.lose_sources(&chain).await;
-            self.stop(last, false).await;
+            self.stop(last, Losses::Possible).await;
             self.give_up_unsaved(chain[0], last);
         } else {
             for mirror in &chain {
-                self.stop(mirror, is_exact).await;
+                self.stop(mirror, losses).await;
                 // The offsets stay taken at the source, also if their records are aborted or have
                 // expired.
-                self.may_differ |= !is_exact && self.check(mirror, |pair| pair.lacks_offsets());
+                self.may_differ |=
+                    !is_exact && self.check(mirror, |clusters| clusters.lacks_offsets());
             }
         }
 
@@ -453,7 +484,7 @@ impl<'w> Operator<'w> {
             self.return_sources(&chain).await;
             for mirror in others {
                 if mirror.borrow().is_installed {
-                    self.stop(mirror, false).await;
+                    self.stop(mirror, Losses::Possible).await;
                 }
             }
             self.may_differ = true;
@@ -476,17 +507,17 @@ impl<'w> Operator<'w> {
             return;
         }
         let mut applications = self.world.applications.borrow_mut();
-        let ends = Pair {
+        let chain_ends = MirroredClusters {
             source: first.borrow().source.clone(),
             copy: last.borrow().destination.clone(),
             applications: &applications,
         };
-        let lost = ends.missing();
+        let lost = chain_ends.missing();
         applications.expire(lost);
     }
 
     /// The mirror whose processes run beside the brokers of a cluster.
-    fn beside(&self, cluster: &Kafka) -> &'w Mirror {
+    fn mirror_beside(&self, cluster: &Kafka) -> &'w Mirror {
         let mut mirrors = self.world.mirrors.iter();
         mirrors
             .find(|mirror| mirror.borrow().destination.address() == cluster.address())
@@ -514,7 +545,7 @@ impl<'w> Operator<'w> {
         for mirror in chain {
             let source = mirror.borrow().source.clone();
             source.kill().await;
-            let beside = self.beside(&source);
+            let beside = self.mirror_beside(&source);
             beside.borrow_mut().kill_all();
             source.change(abort_open_transactions);
 
@@ -534,7 +565,7 @@ impl<'w> Operator<'w> {
     }
 
     /// Stops a mirror. The forecast and the log must count each record that the copy lacks then.
-    async fn stop(&mut self, mirror: &Mirror, is_exact: bool) {
+    async fn stop(&mut self, mirror: &Mirror, losses: Losses) {
         let has_verdict = |outcome: &Outcome| {
             matches!(
                 outcome.result,
@@ -543,33 +574,33 @@ impl<'w> Operator<'w> {
         };
 
         let forecast = self
-            .command(mirror, "stop --all --dry-run --max-loss 0", has_verdict)
+            .repeat_command(mirror, "stop --all --dry-run --max-loss 0", has_verdict)
             .await;
 
-        let logged = self.world.story.len();
-        self.command(mirror, "stop --all --yes", Outcome::is_done)
+        let log_start = self.world.story.len();
+        self.repeat_command(mirror, "stop --all --yes", Outcome::is_done)
             .await;
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let rows = self.describe(mirror).await;
             match rows.iter().find(|row| row["state"] != "STOPPED") {
                 Some(row) => Err(format!(
                     "a stop ends {}: {}: {}-{}",
                     row["state"], row["errorMessage"], row["topic"], row["partition"]
                 )),
-                None => self.check(mirror, |pair| pair.has_first_configs()),
+                None => self.check(mirror, |clusters| clusters.has_first_configs()),
             }
         })
         .await;
 
-        let lost: Numbers = self.check(mirror, |pair| pair.missing());
-        let log = self.world.story.since(logged);
+        let lost: Numbers = self.check(mirror, |clusters| clusters.missing());
+        let log = self.world.story.since(log_start);
         let is_warned = log
             .lines()
             .any(|line| line.contains("WARN") && line.contains("auto.offset.reset"));
-        self.check(mirror, |pair| pair.has_valid_commits(is_warned))
+        self.check(mirror, |clusters| clusters.has_valid_commits(is_warned))
             .unwrap_or_else(|fault| panic!("after a stop {fault}"));
-        if is_exact {
-            self.check(mirror, |pair| pair.has_equal_offsets())
+        if losses == Losses::Forbidden {
+            self.check(mirror, |clusters| clusters.has_equal_offsets())
                 .unwrap_or_else(|fault| panic!("after a stop {fault}"));
         }
 
@@ -581,7 +612,7 @@ impl<'w> Operator<'w> {
             "the forecast is 0, and the stop loses records: {lost:?}"
         );
         assert!(
-            !is_exact,
+            losses == Losses::Possible,
             "a stop with a living source loses records: {lost:?}"
         );
         assert!(
@@ -603,9 +634,9 @@ impl<'w> Operator<'w> {
         let is_gone = |outcome: &Outcome| {
             outcome.is_done() || format!("{outcome:?}").contains("UNKNOWN_CLUSTER_MIRROR")
         };
-        self.command(mirror, "delete", is_gone).await;
+        self.repeat_command(mirror, "delete", is_gone).await;
 
-        sleep(POLL * 4).await;
+        sleep(POLL_PAUSE * 4).await;
         let mut mirror = mirror.borrow_mut();
         mirror.is_installed = false;
         mirror.kill_all();

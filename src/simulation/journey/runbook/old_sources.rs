@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::types::TopicPartition;
 
-use super::{Mirror, Operator, reason, restart};
+use super::{Losses, Mirror, Operator, reason, restart};
 use crate::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::{GROUPS, VERSIONED};
@@ -188,7 +188,7 @@ impl<'w> Operator<'w> {
         let world = self.world;
         let mirror = self.first();
         let destination = &world.clusters[1];
-        let ends = self.check(mirror, |pair| pair.source_ends());
+        let ends = self.check(mirror, |clusters| clusters.source_ends());
         world.events.set(one_of(&[Events::Kills, Events::All]));
         mirror.borrow_mut().is_installed = true;
 
@@ -207,7 +207,7 @@ impl<'w> Operator<'w> {
             _ => {}
         }
 
-        self.until(async || self.check(mirror, |pair| pair.has_reached(&ends)))
+        self.repeat_until_ok(async || self.check(mirror, |clusters| clusters.has_reached(&ends)))
             .await;
         // From here on each partition has been MIRRORING, so no later stop may leave a prefix.
         world.may_grow.set(false);
@@ -221,15 +221,15 @@ impl<'w> Operator<'w> {
         info!("the operator stops the mirror in the middle of a fill");
         let mirror = self.first();
         let destination = &self.world.clusters[1];
-        self.world.applications.borrow_mut().stop(false);
+        self.world.applications.borrow_mut().stop();
         if chance(40) {
             self.lose_sources(&[mirror]).await;
         }
 
-        self.stop(mirror, false).await;
-        self.check(mirror, |pair| pair.has_first_records())
+        self.stop(mirror, Losses::Possible).await;
+        self.check(mirror, |clusters| clusters.has_first_records())
             .unwrap_or_else(|fault| panic!("after a stop {fault}"));
-        self.until(async || {
+        self.repeat_until_ok(async || {
             if destination.state().has_guest_replica() {
                 return Err("a stopped partition has a replica on truemirror".to_owned());
             }
@@ -247,7 +247,7 @@ impl<'w> Operator<'w> {
 
         // The source can die at any moment of a fill.
         let committed = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let copied = destination.state().group(GROUPS[0]).offsets.clone();
             let lacking = committed
                 .keys()

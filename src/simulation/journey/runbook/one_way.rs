@@ -35,12 +35,65 @@ fn log_of(cluster: &Kafka, topic: &str, index: i32) -> Result<LogContent, String
     })
 }
 
+/// The first offset that the copy of each partition must have.
+type Starts = BTreeMap<TopicPartition, i64>;
+
+/// `start` is the value of `topics.start`.
+fn expected_starts(world: &World, start: &str) -> Starts {
+    let first_offset = |name: &TopicPartition| {
+        if start == "latest" {
+            let log = log_of(&world.clusters[0], &name.topic, name.partition);
+            log.unwrap().last_stable
+        } else {
+            0
+        }
+    };
+
+    let partitions = world.applications.borrow().partitions();
+    partitions
+        .into_iter()
+        .map(|name| (name.clone(), first_offset(&name)))
+        .collect()
+}
+
+/// Each copy must begin at its start, and have all committed records from there on.
+fn compare_copies(world: &World, prefix: &str, starts: &Starts) -> Result<(), String> {
+    for (name, first) in starts {
+        let original = log_of(&world.clusters[0], &name.topic, name.partition)?;
+        let end = original.last_stable;
+        let mut records = original.committed;
+        records.retain(|record| record.offset >= *first);
+
+        let copy_topic = format!("{prefix}{}", name.topic);
+        let copied = log_of(&world.clusters[1], &copy_topic, name.partition)?;
+        if copied.start != *first || copied.last_stable < end || copied.committed != records {
+            return Err(format!(
+                "the copy of {name} differs: {copied:?}, not {first} {end} {records:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A commit in front of the start of a copy must stand at that start.
+fn assert_commits_are_copied(world: &World, prefix: &str, starts: &Starts) {
+    let commits = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
+    for (name, commit) in commits {
+        let of_copy = TopicPartition::new(&format!("{prefix}{}", name.topic), name.partition);
+        let copied = world.clusters[1].state().group(GROUPS[0]).offsets[&of_copy].offset;
+        assert_eq!(
+            copied,
+            commit.offset.max(starts[&name]),
+            "the commit in {name}"
+        );
+    }
+}
+
 impl<'w> Operator<'w> {
     pub(in crate::journey) async fn copy_one_way(world: &'w World) {
         let operator = Self::new(world);
         let mirror = &world.mirrors[0];
         let source = &world.clusters[0];
-        let copy = &world.clusters[1];
 
         let (prefix, start) = one_of(&[("a.", "earliest"), ("a.", "latest"), ("", "latest")]);
         let prefix_key = if prefix.is_empty() {
@@ -51,44 +104,12 @@ impl<'w> Operator<'w> {
         mirror.borrow_mut().keys = format!("{prefix_key}\ntopics.start = {start:?}");
 
         world.may_grow.set(false);
-        operator.begin();
+        operator.start_applications();
         (0..below(30)).for_each(|_| world.let_applications_work(Events::All));
         world.applications.borrow_mut().end_transactions();
 
-        let first_offset = |name: &TopicPartition| {
-            if start == "latest" {
-                log_of(source, &name.topic, name.partition)
-                    .unwrap()
-                    .last_stable
-            } else {
-                0
-            }
-        };
-        let starts: BTreeMap<_, _> = world
-            .applications
-            .borrow()
-            .partitions()
-            .into_iter()
-            .map(|name| (name.clone(), first_offset(&name)))
-            .collect();
-
-        let are_equal = async || {
-            for (name, first) in &starts {
-                let original = log_of(source, &name.topic, name.partition)?;
-                let end = original.last_stable;
-                let mut records = original.committed;
-                records.retain(|record| record.offset >= *first);
-
-                let copied = log_of(copy, &format!("{prefix}{}", name.topic), name.partition)?;
-                if copied.start != *first || copied.last_stable < end || copied.committed != records
-                {
-                    return Err(format!(
-                        "the copy of {name} differs: {copied:?}, not {first} {end} {records:?}"
-                    ));
-                }
-            }
-            Ok(())
-        };
+        let starts = expected_starts(world, start);
+        let are_equal = async || compare_copies(world, prefix, &starts);
 
         mirror.borrow_mut().is_installed = true;
         while chance(50) {
@@ -97,7 +118,7 @@ impl<'w> Operator<'w> {
         }
 
         operator
-            .until(async || {
+            .repeat_until_ok(async || {
                 let rows = operator.describe(mirror).await;
                 let mirroring = rows.iter().filter(|row| row["state"] == "MIRRORING");
                 if mirroring.count() != starts.len() {
@@ -109,42 +130,40 @@ impl<'w> Operator<'w> {
 
         world.events.set(Events::Kills);
         sleep(millis_below(20_000)).await;
-        world.applications.borrow_mut().stop(false);
+        world.applications.borrow_mut().stop();
         world.events.set(Events::None);
         source.change(abort_open_transactions);
-        operator.until(&are_equal).await;
+        operator.repeat_until_ok(&are_equal).await;
 
         operator
-            .command(mirror, "stop --all --yes --wait", Outcome::is_done)
+            .repeat_command(mirror, "stop --all --yes --wait", Outcome::is_done)
             .await;
         are_equal().await.unwrap();
-
-        let commits = source.state().group(GROUPS[0]).offsets.clone();
-        for (name, commit) in commits {
-            let of_copy = TopicPartition::new(&format!("{prefix}{}", name.topic), name.partition);
-            let copied = copy.state().group(GROUPS[0]).offsets[&of_copy].offset;
-            assert_eq!(
-                copied,
-                commit.offset.max(starts[&name]),
-                "the commit in {name}"
-            );
-        }
+        assert_commits_are_copied(world, prefix, &starts);
 
         if prefix.is_empty() {
-            if chance(50) {
-                operator.remove(mirror).await;
-            }
-            world.mirrors[1].borrow_mut().is_installed = true;
-            operator
-                .await_mirroring(&world.mirrors[1], &mut Announcements::default())
-                .await;
-
-            copy.kill().await;
-            world.mirrors[1].borrow_mut().kill_all();
-            sleep(millis_below(30_000)).await;
-            copy.start();
-            sleep(millis_below(60_000)).await;
-            operator.assert_nothing_is_lost();
+            operator.go_back_after_late_start().await;
         }
+    }
+
+    /// The way back must keep the records in front of the late start, also through an outage of
+    /// its source.
+    async fn go_back_after_late_start(&self) {
+        let way_back = &self.world.mirrors[1];
+        let copy = &self.world.clusters[1];
+
+        if chance(50) {
+            self.remove(&self.world.mirrors[0]).await;
+        }
+        way_back.borrow_mut().is_installed = true;
+        self.await_mirroring(way_back, &mut Announcements::default())
+            .await;
+
+        copy.kill().await;
+        way_back.borrow_mut().kill_all();
+        sleep(millis_below(30_000)).await;
+        copy.start();
+        sleep(millis_below(60_000)).await;
+        self.assert_nothing_is_lost();
     }
 }

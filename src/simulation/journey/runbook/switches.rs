@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_domain::types::TopicPartition;
 
-use super::{Mirror, Operator, restart};
+use super::{Losses, Mirror, Operator, restart};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::FORGOTTEN;
@@ -40,7 +40,7 @@ fn has_given_up(outcome: &Outcome) -> bool {
 impl<'w> Operator<'w> {
     pub(crate) async fn switch_back_and_forth(world: &'w World) {
         let mut operator = Self::new(world);
-        operator.begin();
+        operator.start_applications();
         world.clusters[0].state().has_applications = true;
         operator.standby().borrow_mut().is_installed = chance(50);
         Box::pin(operator.start_mirrors()).await;
@@ -124,11 +124,12 @@ impl<'w> Operator<'w> {
         });
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
 
-        self.check(standby, |pair| pair.has_first_configs())
+        self.check(standby, |clusters| clusters.has_first_configs())
             .unwrap_or_else(|fault| panic!("at the active cluster {fault}"));
         let sentence = format!("The active cluster is {}", active.bootstrap_servers()[0]);
         let names_it = |outcome: &Outcome| outcome.output.contains(&sentence);
-        self.command(self.copying(), "describe", names_it).await;
+        self.repeat_command(self.copying(), "describe", names_it)
+            .await;
     }
 
     /// The applications work for a moment. The mirror may not know their newest topics and
@@ -161,8 +162,8 @@ impl<'w> Operator<'w> {
         let mirror = self.copying();
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
-        let behind = self.check(mirror, |pair| pair.source_ends());
-        self.until(async || self.check(mirror, |pair| pair.has_reached(&behind)))
+        let behind = self.check(mirror, |clusters| clusters.source_ends());
+        self.repeat_until_ok(async || self.check(mirror, |clusters| clusters.has_reached(&behind)))
             .await;
         self.assert_nothing_is_lost();
         self.may_differ = false;
@@ -174,9 +175,9 @@ impl<'w> Operator<'w> {
         info!("the operator fails over without the source");
         let mirror = self.copying();
         self.surprise_mirror();
-        self.world.applications.borrow_mut().stop(true);
+        self.world.applications.borrow_mut().crash();
         self.lose_sources(&[mirror]).await;
-        self.stop(mirror, false).await;
+        self.stop(mirror, Losses::Possible).await;
         self.give_up_unsaved(mirror, mirror);
 
         self.move_applications();
@@ -211,7 +212,7 @@ impl<'w> Operator<'w> {
         let words = "switch --all --yes --timeout 5s";
         tokio::select! {
             () = self.write_steadily(Duration::MAX) => {}
-            outcome = self.command(self.copying(), words, has_ended) => {
+            outcome = self.repeat_command(self.copying(), words, has_ended) => {
                 assert!(!outcome.is_done(), "a switch leaves a busy producer behind");
             }
         }
@@ -221,7 +222,7 @@ impl<'w> Operator<'w> {
     /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
     async fn await_former_state(&self) {
         let source = self.clusters().0;
-        self.until(async || {
+        self.repeat_until_ok(async || {
             if self.denials(source, APPLICATIONS).contains(&true) {
                 return Err("a switch has given up, and its fence stays".to_owned());
             }
@@ -235,7 +236,7 @@ impl<'w> Operator<'w> {
     /// Waits until the ACL for all users is gone, or a WARN behind `logged` has the command that
     /// removes it.
     async fn await_remedy_for_fence(&self, cluster: &Kafka, logged: usize) {
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let story = self.world.story.since(logged);
             let is_remedy = |line: &str| line.contains("WARN") && line.contains("--remove");
             let stays = self.denials(cluster, TRUEMIRROR).contains(&true);
@@ -303,7 +304,7 @@ impl<'w> Operator<'w> {
     fn stop_applications(&self) {
         let mut applications = self.world.applications.borrow_mut();
         if applications.is_running() {
-            applications.stop(false);
+            applications.stop();
         }
     }
 
@@ -313,7 +314,7 @@ impl<'w> Operator<'w> {
         let mut outcome = Box::pin(self.switch_and_kill(&words, victim)).await;
         let mut failures = 0;
 
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let ended = match outcome.take() {
                 Some(ended) => ended,
                 None => {
@@ -375,7 +376,7 @@ impl<'w> Operator<'w> {
                 Some(running.await)
             }
             Victim::Source => {
-                self.world.applications.borrow_mut().stop(true);
+                self.world.applications.borrow_mut().crash();
                 let mirrors = [mirror];
                 let is_brief = chance(40);
                 let outage = async {
@@ -401,7 +402,7 @@ impl<'w> Operator<'w> {
         // A request of a killed process or of a broken connection can be under way. The stop then
         // writes a control record.
         let story = self.world.story.since(0);
-        let is_clean = self.clusters().0.state().faults.lost == 0.0
+        let is_clean = self.clusters().0.state().faults.lost_responses == 0.0
             && !story.contains("a process is killed")
             && !story.contains("a cluster goes down")
             && !story.contains("a broker goes down")
@@ -411,12 +412,12 @@ impl<'w> Operator<'w> {
             "a switch stops before the state topic has the ends of the copies"
         );
 
-        self.check(self.copying(), |pair| {
-            let lost = pair.missing();
+        self.check(self.copying(), |clusters| {
+            let lost = clusters.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
-            pair.has_equal_ends(is_clean)?;
-            pair.has_commits(pair.applications.last_commits())?;
-            pair.has_first_configs()
+            clusters.has_equal_ends(is_clean)?;
+            clusters.has_commits(clusters.applications.last_commits())?;
+            clusters.has_first_configs()
         })
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
     }
@@ -447,7 +448,7 @@ impl<'w> Operator<'w> {
         let first = write();
 
         let has_alarm = |row: &Value| !row["writesAfterStop"].is_null();
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let rows = self.describe(stopped).await;
             let alarmed = rows.iter().find(|row| has_alarm(row));
             if let Some(row) = alarmed {
@@ -472,15 +473,15 @@ impl<'w> Operator<'w> {
         }
         // After an earlier repair, or while the producer has written, the topic waits for the
         // operator.
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let rows = self.describe(self.copying()).await;
             self.remove_obstacles(self.copying(), &rows).await;
             let names_remedy = |row: &Value| super::reason(row).contains("move its producers");
             if rows.iter().any(names_remedy) {
-                self.command(self.copying(), "recover --all --yes", Outcome::is_done)
+                self.repeat_command(self.copying(), "recover --all --yes", Outcome::is_done)
                     .await;
             }
-            self.check(self.copying(), |pair| pair.has_equal_records())
+            self.check(self.copying(), |clusters| clusters.has_equal_records())
         })
         .await;
 
@@ -490,7 +491,7 @@ impl<'w> Operator<'w> {
             "the record of a forgotten producer is in no topic: {first:?}"
         );
 
-        self.until(async || {
+        self.repeat_until_ok(async || {
             let rows = self.describe(stopped).await;
             if rows.iter().any(has_alarm) {
                 return Err("an alarm outlasts its records".to_owned());

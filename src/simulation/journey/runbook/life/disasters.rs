@@ -63,7 +63,7 @@ impl Life<'_> {
         let to = 1 - self.main;
         self.settle().await;
         // The processes read the end of the last hold.
-        sleep(millis_below(1_000) + super::super::POLL * 4).await;
+        sleep(millis_below(1_000) + super::super::POLL_PAUSE * 4).await;
         self.settle().await;
 
         self.kill(dead).await;
@@ -110,7 +110,7 @@ impl Life<'_> {
         };
         let outcome = self
             .operator
-            .command(&self.world.mirrors[1 - to], words, has_ended)
+            .repeat_command(&self.world.mirrors[1 - to], words, has_ended)
             .await;
 
         // A cluster that was built anew may have no topic yet. The applications then stay where

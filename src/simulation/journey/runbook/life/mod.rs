@@ -210,7 +210,7 @@ impl Life<'_> {
                 .denies_write(name, APPLICATIONS)
         };
         self.operator
-            .until(async || {
+            .repeat_until_ok(async || {
                 if is_denied() {
                     return Err(format!("a new topic is not writable: {name}"));
                 }
@@ -297,14 +297,14 @@ impl Life<'_> {
             .await;
         self.check();
         if outcome.is_err() {
-            sleep(super::POLL * 3).await;
+            sleep(super::POLL_PAUSE * 3).await;
         }
         outcome
     }
 
     async fn settle(&self) {
         self.operator
-            .until(async || self.follow_remedies().await)
+            .repeat_until_ok(async || self.follow_remedies().await)
             .await;
     }
 
@@ -319,7 +319,7 @@ impl Life<'_> {
         );
 
         self.operator
-            .until(async || {
+            .repeat_until_ok(async || {
                 let running = self.world.mirrors[1 - to].borrow().command(&words);
                 match running.await {
                     outcome if outcome.is_done() => Ok(()),
