@@ -14,10 +14,10 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 
 /// The time for a source that was unreachable to show that it is back.
-const LAST_CHANCE: Duration = Duration::from_millis(400);
+const GONE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The time limit of a listing. The operator waits for it.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the source of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,7 +35,11 @@ impl Lister {
             .is_none_or(|since| since > UNHEARD);
         let was_gone = contact.error.is_some() && is_long_silent;
 
-        let time_limit = if was_gone { LAST_CHANCE } else { TIMEOUT };
+        let time_limit = if was_gone {
+            GONE_SOURCE_TIMEOUT
+        } else {
+            LISTING_TIMEOUT
+        };
         let response = timeout(time_limit, self.context.source.refresh(Topics::All)).await;
         match response {
             Ok(Ok(source)) if self.is_another_cluster(&source) => Listing::Gone,

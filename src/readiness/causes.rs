@@ -104,12 +104,8 @@ impl TopicFacts<'_> {
 
         let failure = self.first_failure();
         let reason = failure.map(|(_, value)| {
-            reason_text::decode(
-                value
-                    .error_message
-                    .as_deref()
-                    .unwrap_or("no reason is known"),
-            )
+            let text = value.error_message.as_deref();
+            reason_text::decode(text.unwrap_or("no reason is known"))
         });
         let owner_saw_new_source = reason
             .as_ref()
@@ -118,10 +114,10 @@ impl TopicFacts<'_> {
             return Some(Cause::SourceGone.into());
         }
 
-        if self
+        let is_paused = self
             .record
-            .is_some_and(|record| record.desired == DesiredState::Paused)
-        {
+            .is_some_and(|record| record.desired == DesiredState::Paused);
+        if is_paused {
             return Some(Cause::Paused.into());
         }
         if self.copy_has_more_partitions() {

@@ -13,6 +13,9 @@ use crate::view::MirrorView;
 use crate::words::{in_command, in_words};
 use crate::{Finding, Severity};
 
+/// The end of the year 9999. RFC 3339 has no later time.
+const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);
+
 impl MirrorView<'_> {
     /// A conflict is about both mirrors, so only the verdict on the mirror of this site has it.
     pub(crate) async fn conflict_finding(&self) -> Option<Finding> {
@@ -23,22 +26,22 @@ impl MirrorView<'_> {
         let topics: Vec<Arc<str>> = self.conflicts.iter().cloned().collect();
 
         let planned = || topics.iter().filter_map(|name| plan.topics.get(name));
-        let source_command = planned().filter_map(|topic| topic.source_command);
-        let destination_command = planned().filter_map(|topic| topic.destination_command);
+        let source_commands = planned().filter_map(|topic| topic.source_command);
+        let destination_commands = planned().filter_map(|topic| topic.destination_command);
 
         let (at_source, at_destination) = tokio::join!(
             self.source.high_watermarks(&topics),
             self.destination.high_watermarks(&topics),
         );
         let mut sites = [
-            self.describe_site(self.source, last_command(source_command), &at_source),
+            self.describe_site(self.source, last_command(source_commands), &at_source),
             self.describe_site(
                 self.destination,
-                last_command(destination_command),
+                last_command(destination_commands),
                 &at_destination,
             ),
         ];
-        // Both sites show the same text.
+        // The order of the names does not depend on who asks, so both sites show the same text.
         sites.sort();
 
         let text = format!(
@@ -53,7 +56,7 @@ impl MirrorView<'_> {
 
     fn describe_site(&self, site: &ClusterFacts<'_>, command: String, ends: &TopicEnds) -> String {
         let name = site.name;
-        match self.own_offsets(site, ends) {
+        match self.count_unshared_offsets(site, ends) {
             Some(0) => format!("{name}: {command}; no record is only there"),
             Some(1) => format!("{name}: {command}; at most 1 record is only there"),
             Some(count) => format!("{name}: {command}; at most {count} records are only there"),
@@ -63,9 +66,9 @@ impl MirrorView<'_> {
         }
     }
 
-    /// The offsets of one cluster behind the last offsets that both are known to share. Control
-    /// records count too.
-    fn own_offsets(&self, site: &ClusterFacts<'_>, ends: &TopicEnds) -> Option<i64> {
+    /// The number of offsets that one cluster has behind the records that both are known to have.
+    /// Control records count too, so it is an upper limit of records. `None` if an end is unknown.
+    fn count_unshared_offsets(&self, site: &ClusterFacts<'_>, ends: &TopicEnds) -> Option<i64> {
         let destination_id = self.destination.cluster.cluster_id();
         let earlier = Earlier {
             mirror: self.mirror,
@@ -80,15 +83,15 @@ impl MirrorView<'_> {
             }
             let ends = ends.get(name)?;
             let partitions = i32::try_from(ends.len()).ok()?;
-            let shared = earlier.shared(
+            let common_records = earlier.shared(
                 name,
                 self.source.topic_id(name).unwrap_or_default(),
                 self.destination.topic_id(name).unwrap_or_default(),
                 partitions,
             );
 
-            for (end, shared) in ends.values().zip(shared) {
-                count = count.saturating_add(end.saturating_sub(shared.below).max(0));
+            for (end, common) in ends.values().zip(common_records) {
+                count = count.saturating_add(end.saturating_sub(common.below).max(0));
             }
         }
         Some(count)
@@ -109,6 +112,3 @@ fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
         Cause::Release => format!("released by hand, found at {time}"),
     }
 }
-
-/// The end of the year 9999. The format has no later time.
-const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);

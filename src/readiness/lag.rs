@@ -13,15 +13,15 @@ pub(crate) fn sum_of_ends(ends: &Ends) -> i64 {
     ends.values().copied().fold(0, i64::saturating_add)
 }
 
-/// The logs of some topics at both clusters.
-pub(crate) struct Logs<'l> {
+/// How far the copies of some topics have come, by the ends of their logs at both clusters.
+pub(crate) struct CopyProgress<'l> {
     /// Leaves out the topics whose ends are unknown.
     pub(crate) ends: BySide<TopicEnds>,
     /// Only these topics of the destination count as copies. Another one can have other records.
     pub(crate) active_at_source: &'l BTreeSet<Arc<str>>,
 }
 
-impl Logs<'_> {
+impl CopyProgress<'_> {
     /// The offsets that only the source has; `None` unless the source has shown all these topics.
     pub(crate) fn lag(&self, topics: &[Arc<str>]) -> Option<i64> {
         topics.iter().try_fold(0_i64, |lag, topic| {
@@ -73,13 +73,17 @@ mod tests {
         (0..).zip(offsets.iter().copied()).collect()
     }
 
-    fn logs(source: Row, destination: Row, active_at_source: &BTreeSet<Arc<str>>) -> Logs<'_> {
+    fn logs(
+        source: Row,
+        destination: Row,
+        active_at_source: &BTreeSet<Arc<str>>,
+    ) -> CopyProgress<'_> {
         let of_topic = |row: Row| {
             row.map(|row| ("orders".into(), ends(row)))
                 .into_iter()
                 .collect()
         };
-        Logs {
+        CopyProgress {
             ends: BySide {
                 source,
                 destination,

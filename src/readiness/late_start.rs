@@ -1,4 +1,5 @@
-//! The finding about groups that have not reached the start of a copy.
+//! The finding about groups whose commits lie in front of a copy that began late, with
+//! `topics.start`. These groups would skip records at the destination.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::view::MirrorView;
 use crate::words::in_words;
 
 impl MirrorView<'_> {
+    /// `moving` has the topics that a switch would move.
     pub(crate) async fn late_start_finding(&self, moving: &BTreeSet<Arc<str>>) -> Option<Finding> {
         let mut notes = self.states.late_starts(self.mirror);
         notes.retain(|name, note| moving.contains(name) && !note.first_offsets.is_empty());
@@ -25,6 +27,7 @@ impl MirrorView<'_> {
             return None;
         }
 
+        // The destination has copies of the commits, so it serves if the source is silent.
         let (side, cluster) = match (&self.source.listing, &self.destination.listing) {
             (Some(_), _) => (Side::Source, self.source),
             (None, Some(_)) => (Side::Destination, self.destination),
@@ -35,28 +38,25 @@ impl MirrorView<'_> {
             let text = format!(
                 "{name} does not say which groups stand in front of the start of the copies"
             );
-            return Some(Finding::new(
-                Severity::Note,
-                Code::LateStart,
-                text,
-                "repeat the command",
-            ));
+            let remedy = "repeat the command";
+            return Some(Finding::new(Severity::Note, Code::LateStart, text, remedy));
         };
 
         let mut groups = BTreeSet::new();
         let mut topics = BTreeSet::new();
-        for (group, offsets) in responses.into_iter().flat_map(|response| response.offsets) {
+        let commits_by_group = responses.into_iter().flat_map(|response| response.offsets);
+        for (group, offsets) in commits_by_group {
             for (partition, commit) in offsets.into_iter().flatten() {
                 let Some(note) = notes.get(&partition.topic) else {
                     continue;
                 };
-                let original = self.source.cluster.leaders().topic_id(&partition.topic);
-                let copy = self
-                    .destination
-                    .cluster
-                    .leaders()
-                    .topic_id(&partition.topic);
-                let copy_start = note.first_offset(partition.partition, original, copy);
+                let id_at =
+                    |facts: &ClusterFacts<'_>| facts.cluster.leaders().topic_id(&partition.topic);
+                let copy_start = note.first_offset(
+                    partition.partition,
+                    id_at(self.source),
+                    id_at(self.destination),
+                );
                 if can_skip_records(side, commit.offset, copy_start) {
                     groups.insert(in_prose(&group));
                     topics.insert(partition.topic);
@@ -104,7 +104,7 @@ impl MirrorView<'_> {
 fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
     let is_in_front = match side {
         Side::Source => committed < copy_start,
-        // The copy of a commit in front of the start stands at the start.
+        // A commit in front of the start is copied as the start, so the two look the same here.
         Side::Destination => committed <= copy_start,
     };
     copy_start > 0 && is_in_front

@@ -46,7 +46,9 @@ pub enum Depth {
     Names,
     /// Whether the clusters answer, and their processes.
     Contact,
+    /// Obstacles and tasks.
     Findings,
+    /// The ends of all logs, for the lag.
     Lag,
 }
 
@@ -92,7 +94,9 @@ pub struct Inspector {
 
 /// The plans of both mirrors of a pair, from the same listings.
 struct Plans {
+    /// The plan of this site's mirror.
     local: Plan,
+    /// The plan of the mirror in the opposite direction.
     pair: Plan,
 }
 
@@ -137,6 +141,7 @@ impl Inspector {
 
         let mirror = Arc::from(self.mirror.name.as_str());
         let mut directions = self.directions(&mirror, plan);
+        // A topic that both clusters have lost has no clients.
         directions.retain(|name, _| {
             !facts.source.lacks_topic(name) || !facts.destination.lacks_topic(name)
         });

@@ -14,7 +14,7 @@ use truemirror_domain::topics::desired::another_source;
 
 use crate::Severity::{Note, Obstacle, Task, Wait};
 use crate::clusters::{ClusterFacts, TopicEnds};
-use crate::lag::Logs;
+use crate::lag::CopyProgress;
 use crate::view::MirrorView;
 use crate::words::in_words;
 use crate::{ClusterState, Depth, Finding, Verdict};
@@ -70,15 +70,12 @@ impl MirrorView<'_> {
 
     fn changed_prefix(&self) -> Option<Finding> {
         let listing = self.source.listing.as_ref()?;
-        let text =
-            self.states
-                .other_prefix(self.mirror, self.source.cluster.view().prefix(), listing)?;
-        Some(Finding::new(
-            Obstacle,
-            Code::PrefixChanged,
-            text,
-            KEEP_PREFIX,
-        ))
+        let prefix_view = self.source.cluster.view();
+        let text = self
+            .states
+            .other_prefix(self.mirror, prefix_view.prefix(), listing)?;
+        let finding = Finding::new(Obstacle, Code::PrefixChanged, text, KEEP_PREFIX);
+        Some(finding)
     }
 
     /// Says why the source is not the cluster that this site's mirror expects.
@@ -202,7 +199,7 @@ impl MirrorView<'_> {
         // The copies are read first, so that mirroring never puts one ahead of its source.
         let destination = self.destination.high_watermarks(&topics).await;
         let source = self.source.high_watermarks(&topics).await;
-        let logs = Logs {
+        let progress = CopyProgress {
             ends: BySide {
                 source,
                 destination,
@@ -211,21 +208,21 @@ impl MirrorView<'_> {
         };
 
         if depth == Depth::Lag && self.source.listing.is_some() {
-            verdict.lag = logs.lag(&topics);
-            verdict.copied = Some(logs.copied());
+            verdict.lag = progress.lag(&topics);
+            verdict.copied = Some(progress.copied());
         }
 
-        let mut findings = self.foreign_write_findings(&logs.ends).await;
-        findings.extend(first_copy_finding(&logs, first_ends));
+        let mut findings = self.foreign_write_findings(&progress.ends).await;
+        findings.extend(first_copy_finding(&progress, first_ends));
         findings
     }
 }
 
-fn first_copy_finding(logs: &Logs<'_>, first_ends: TopicEnds) -> Option<Finding> {
+fn first_copy_finding(progress: &CopyProgress<'_>, first_ends: TopicEnds) -> Option<Finding> {
     let mut topics = Vec::new();
     let mut missing = 0_i64;
     for (topic, ends) in first_ends {
-        let rest = logs.rest_of_first_copy(&topic, &ends);
+        let rest = progress.rest_of_first_copy(&topic, &ends);
         if rest > 0 {
             missing = missing.saturating_add(rest);
             topics.push(topic);

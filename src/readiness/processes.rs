@@ -5,6 +5,7 @@ use std::sync::Arc;
 use truemirror_domain::assign::offers::{Duty, Offer, Offers, Target};
 use truemirror_domain::assign::paths::{blocked_listeners, unreached_owner};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::membership::described::DescribedMember;
 
@@ -113,17 +114,39 @@ impl MirrorView<'_> {
         };
         let offers: Offers = described.filter_map(offer_of).collect();
 
+        let network = MirrorNetwork {
+            mirror: self.mirror,
+            cluster_names: BySide {
+                source: self.source.name,
+                destination: self.destination.name,
+            },
+            source_answers: self.source.listing.is_some(),
+        };
+        network.broken_paths(&members, &offers)
+    }
+}
+
+/// What decides whether a broken path of a process matters to one mirror.
+struct MirrorNetwork<'n> {
+    mirror: &'n Arc<str>,
+    cluster_names: BySide<&'n str>,
+    /// True if the source has answered this inspection.
+    source_answers: bool,
+}
+
+impl MirrorNetwork<'_> {
+    fn broken_paths(&self, members: &[Identity], offers: &Offers) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (id, offer) in &offers {
-            let process = process_in_words(&members, id);
+        for (id, offer) in offers {
+            let process = process_in_words(members, id);
             for target in offer.broken() {
                 if let Target::Listener(other) = target
                     && offers.contains_key(other)
                 {
                     let blocks_stop =
-                        blocked_listeners(&offers, self.mirror).any(|path| path == (id, other));
+                        blocked_listeners(offers, self.mirror).any(|path| path == (id, other));
                     let severity = if blocks_stop { Obstacle } else { Task };
-                    let listener = format!("the listener of {}", process_in_words(&members, other));
+                    let listener = format!("the listener of {}", process_in_words(members, other));
                     findings.push(broken_path(severity, &process, &listener, OPEN_PORT));
                 } else if let Some(broker) = self.broker_in_words(target) {
                     let offers_mirror = offer.mirrors.contains_key(self.mirror);
@@ -136,13 +159,15 @@ impl MirrorView<'_> {
         findings
     }
 
-    /// `None` unless the target is a cluster or a broker of this mirror. A source that does not
-    /// answer this process either has a finding of its own.
+    /// `None` unless the target is a cluster or a broker of this mirror. A source that is silent
+    /// for the inspection too has a finding of its own.
     fn broker_in_words(&self, target: &Target) -> Option<String> {
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let BySide {
+            source,
+            destination,
+        } = self.cluster_names;
         match target {
-            Target::Source(mirror) if mirror == self.mirror && self.source.listing.is_some() => {
+            Target::Source(mirror) if mirror == self.mirror && self.source_answers => {
                 Some(source.to_owned())
             }
             Target::SourceBroker(mirror, broker) if mirror == self.mirror => {
@@ -160,4 +185,96 @@ fn broken_path(severity: Severity, process: &str, target: &str, remedy: &str) ->
         text.push_str("; the work goes on without this path");
     }
     Finding::new(severity, Code::PathBroken, text, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::assign::offers::Paths;
+    use truemirror_domain::types::BrokerId;
+
+    use super::*;
+
+    /// Process `a` has these mirrors and a broken path. Process `b` has the mirror `m`.
+    fn group(mirrors: &[&str], broken: Target) -> Offers {
+        let offer = |mirrors: &[&str]| Offer::new("states", 1, mirrors.iter().copied());
+        let paths = Paths {
+            broken: [broken].into_iter().collect(),
+            ..Paths::default()
+        };
+        let impaired = Offer {
+            paths: Some(paths),
+            ..offer(mirrors)
+        };
+        Offers::from([("a".into(), impaired), ("b".into(), offer(&["m"]))])
+    }
+
+    fn listener(id: &str) -> Target {
+        Target::Listener(id.into())
+    }
+
+    #[test]
+    fn a_broken_path_holds_up_a_switch_only_if_the_mirror_needs_it() {
+        let source = |mirror: &str| Target::Source(mirror.into());
+        let source_broker = |mirror: &str| Target::SourceBroker(mirror.into(), BrokerId(1));
+        let destination_broker = || Target::DestinationBroker(BrokerId(1));
+
+        // The second column tells whether the source answers the inspection.
+        let cases = [
+            (group(&["m"], listener("b")), true, Some(Obstacle)),
+            (group(&["other"], listener("b")), true, Some(Task)),
+            (group(&["m"], listener("gone")), true, None),
+            (group(&["m"], source("m")), true, Some(Wait)),
+            (group(&["m"], source("m")), false, None),
+            (group(&["m"], source("other")), true, None),
+            (group(&["m"], source_broker("m")), false, Some(Wait)),
+            (group(&["m"], source_broker("other")), true, None),
+            (group(&["m"], destination_broker()), true, Some(Wait)),
+            (group(&["other"], destination_broker()), true, Some(Task)),
+        ];
+        for (row, (offers, source_answers, expected)) in cases.into_iter().enumerate() {
+            let network = MirrorNetwork {
+                mirror: &"m".into(),
+                cluster_names: BySide {
+                    source: "east",
+                    destination: "west",
+                },
+                source_answers,
+            };
+            let findings = network.broken_paths(&[], &offers);
+            let severities: Vec<_> = findings.iter().map(|finding| finding.severity).collect();
+            assert_eq!(severities, Vec::from_iter(expected), "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_stop_is_blocked_by_a_path_between_two_processes_of_its_mirror() {
+        let cases = [
+            (group(&["m"], listener("b")), true),
+            (group(&["other"], listener("b")), false),
+            (group(&["m"], listener("gone")), false),
+        ];
+        for (row, (offers, expected)) in cases.iter().enumerate() {
+            assert_eq!(
+                blocked_stop(&[], offers, "m").is_some(),
+                *expected,
+                "row {row}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_command_is_blocked_if_its_process_reaches_no_process_with_the_mirror() {
+        let cases = [
+            (group(&["other"], listener("b")), true),
+            (group(&["m"], listener("b")), false),
+            (group(&["other"], listener("gone")), false),
+        ];
+        for (row, (offers, expected)) in cases.iter().enumerate() {
+            assert_eq!(
+                blocked_command(&[], offers, "a", "m").is_some(),
+                *expected,
+                "row {row}"
+            );
+        }
+    }
 }

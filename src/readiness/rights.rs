@@ -10,7 +10,7 @@ use truemirror_domain::failover::rights::{Client, Rights};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
-use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::read_only;
 use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
 
 use crate::Finding;
@@ -69,18 +69,18 @@ impl MirrorView<'_> {
             source: recorded_fences(self.pair_states, Some(self.states)),
             destination: recorded_fences(Some(self.states), self.pair_states),
         };
-        let source_rules = || source_acls.difference(&fences.source);
-        let source_rights = Rights::new(source_rules());
-
-        // A switch first copies the selected ACLs, so they count at the destination.
         let filter = &self.inspector.mirror.acls.filter;
         let destination_acls = access.destination.acls.as_ref();
-        let destination_rights = destination_acls.map(|acls| {
-            let copied = source_rules().filter(|rule| filter.matches(rule));
-            Rights::new(acls.difference(&fences.destination).chain(copied))
-        });
-
-        let mut clients = source_rights.clients(destination_rights.as_ref(), topics);
+        let AclComparison {
+            mut clients,
+            destination_rights,
+        } = AclComparison::of(
+            source_acls,
+            destination_acls,
+            &fences,
+            |rule| filter.matches(rule),
+            topics,
+        );
         self.keep_applications(&mut clients, source_acls);
 
         let mut findings = Vec::from_iter(self.missing_logins(&clients, access));
@@ -104,7 +104,7 @@ impl MirrorView<'_> {
             finding.remedy = remedy;
         }
 
-        let is_surely_refused = |client: &Client| meets_an_acl(client, &destination_rights);
+        let is_surely_refused = |client: &Client| is_refused_by_an_acl(client, &destination_rights);
         if !clients.values().any(is_surely_refused) && self.destination.may_allow_everyone().await {
             finding.severity = Note;
             finding.text += ", unless allow.everyone.if.no.acl.found is true there";
@@ -118,8 +118,8 @@ impl MirrorView<'_> {
         let own_principal = self.source.cluster.tools().own_principal();
         let ignored = &self.inspector.mirror.acls.ignore_principals;
 
-        // Brokers can map the name of truemirror. Only truemirror is granted the state topic by
-        // name.
+        // Brokers can map truemirror's login to another principal. An ACL that names the state topic
+        // gives that principal away, because no application needs one.
         let state_topic_users: BTreeSet<_> = source_acls
             .iter()
             .filter(|rule| *rule.resource_name == *self.inspector.state_topic)
@@ -139,7 +139,7 @@ impl MirrorView<'_> {
         topics: &[String],
         is_unrecorded: impl Fn(&AclRule) -> bool,
     ) -> Option<String> {
-        let is_fenced = |topic: &&String| is_unrecorded(&rule(&topic.as_str().into()));
+        let is_fenced = |topic: &&String| is_unrecorded(&read_only::rule(&topic.as_str().into()));
         let fenced: Vec<_> = topics
             .iter()
             .filter(is_fenced)
@@ -171,7 +171,7 @@ impl MirrorView<'_> {
 
         let mut fenced: Vec<_> = topics
             .iter()
-            .filter(|name| is_unrecorded(&rule(name)))
+            .filter(|name| is_unrecorded(&read_only::rule(name)))
             .cloned()
             .collect();
         let ends = self.source.high_watermarks(&fenced).await;
@@ -270,6 +270,38 @@ impl MirrorView<'_> {
     }
 }
 
+/// What the applications of some topics may do at the source, and not at the destination.
+struct AclComparison<'r> {
+    clients: Clients,
+    /// The rights after a switch; `None` if the destination has no authorizer.
+    destination_rights: Option<Rights<'r>>,
+}
+
+impl<'r> AclComparison<'r> {
+    /// Leaves out the `fences` of each cluster. `is_copied` selects the ACLs that the mirror copies.
+    fn of(
+        source_acls: &'r BTreeSet<AclRule>,
+        destination_acls: Option<&'r BTreeSet<AclRule>>,
+        fences: &'r BySide<BTreeSet<AclRule>>,
+        is_copied: impl Fn(&AclRule) -> bool,
+        topics: &BTreeSet<Arc<str>>,
+    ) -> Self {
+        let source_rules = || source_acls.difference(&fences.source);
+        let source_rights = Rights::new(source_rules());
+
+        // A switch first copies the selected ACLs, so they count at the destination.
+        let destination_rights = destination_acls.map(|acls| {
+            let copied = source_rules().filter(|rule| is_copied(rule));
+            Rights::new(acls.difference(&fences.destination).chain(copied))
+        });
+
+        Self {
+            clients: source_rights.clients(destination_rights.as_ref(), topics),
+            destination_rights,
+        }
+    }
+}
+
 fn not_compared(reason: &str, remedy: String) -> Finding {
     let text = format!("the rights of applications are not compared: {reason}");
     Finding::new(Note, Code::NotChecked, text, remedy)
@@ -295,14 +327,14 @@ fn recorded_fences(
         .fence_rules(own_states);
 
     let records = own_states.map(ReadModel::topics_of_all).unwrap_or_default();
-    let read_only = records.iter().filter(|(_, record)| record.write_denied);
-    rules.extend(read_only.map(|(name, _)| rule(name)));
+    let denied = records.iter().filter(|(_, record)| record.write_denied);
+    rules.extend(denied.map(|(name, _)| read_only::rule(name)));
     rules
 }
 
 /// True if a resource that the client may not use has an ACL. Brokers then refuse the client,
 /// whatever `allow.everyone.if.no.acl.found` says.
-fn meets_an_acl(client: &Client, rights: &Rights<'_>) -> bool {
+fn is_refused_by_an_acl(client: &Client, rights: &Rights<'_>) -> bool {
     let is_guarded = |rule: &AclRule| rights.guards(rule.resource_type, &rule.resource_name);
     let is_guarded_topic = |topic: &Arc<str>| {
         rights.guards(ResourceType::Topic, topic)
@@ -335,6 +367,8 @@ fn lacks_login(access: BySide<&Access>, user: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::access::acls::Permission;
+
     use super::*;
 
     const SHA_256: &str = "SCRAM-SHA-256";
@@ -391,5 +425,108 @@ mod tests {
             source,
             destination
         }));
+    }
+
+    fn fence() -> AclRule {
+        read_only::rule(&"orders".into())
+    }
+
+    fn may_write(user: &str) -> AclRule {
+        AclRule {
+            principal: format!("User:{user}").into(),
+            permission: Permission::Allow,
+            ..fence()
+        }
+    }
+
+    /// The ACLs around the topic `orders`, to which `billing` may write at the source.
+    #[derive(Debug, Default)]
+    struct Acls {
+        more_at_source: Vec<AclRule>,
+        destination: Option<Vec<AclRule>>,
+        recorded_fences: BySide<BTreeSet<AclRule>>,
+        are_copied: bool,
+    }
+
+    impl Acls {
+        fn at_destination(rules: &[AclRule]) -> Self {
+            Self {
+                destination: Some(rules.to_vec()),
+                ..Self::default()
+            }
+        }
+
+        fn outcome_for_billing(self) -> &'static str {
+            let mut source = BTreeSet::from_iter(self.more_at_source);
+            source.insert(may_write("billing"));
+            let destination = self.destination.map(BTreeSet::from_iter);
+            let topics = BTreeSet::from(["orders".into()]);
+
+            let comparison = AclComparison::of(
+                &source,
+                destination.as_ref(),
+                &self.recorded_fences,
+                |_| self.are_copied,
+                &topics,
+            );
+            match (
+                comparison.clients.get("User:billing"),
+                &comparison.destination_rights,
+            ) {
+                (None, _) => "no client",
+                (Some(client), _) if client.missing.is_empty() => "works",
+                (Some(client), Some(rights)) if is_refused_by_an_acl(client, rights) => "refused",
+                (Some(_), _) => "depends on the brokers' default",
+            }
+        }
+    }
+
+    #[test]
+    fn acls_are_compared_as_they_would_be_after_a_switch() {
+        let billing = || may_write("billing");
+        let fenced_destination = || Acls::at_destination(&[billing(), fence()]);
+        let fenced_source = || Acls {
+            more_at_source: vec![fence()],
+            ..Acls::at_destination(&[])
+        };
+        let at_source = BySide {
+            source: BTreeSet::from([fence()]),
+            destination: BTreeSet::new(),
+        };
+        let at_destination = at_source.clone().reversed();
+
+        let cases = [
+            (Acls::default(), "works"),
+            (Acls::at_destination(&[billing()]), "works"),
+            (Acls::at_destination(&[]), "depends on the brokers' default"),
+            (Acls::at_destination(&[may_write("shop")]), "refused"),
+            (
+                Acls {
+                    are_copied: true,
+                    ..Acls::at_destination(&[])
+                },
+                "works",
+            ),
+            (fenced_destination(), "refused"),
+            (
+                Acls {
+                    recorded_fences: at_destination,
+                    ..fenced_destination()
+                },
+                "works",
+            ),
+            (fenced_source(), "no client"),
+            (
+                Acls {
+                    recorded_fences: at_source,
+                    are_copied: true,
+                    ..fenced_source()
+                },
+                "works",
+            ),
+        ];
+        for (row, (acls, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(acls.outcome_for_billing(), expected, "row {row}");
+        }
     }
 }

@@ -59,16 +59,10 @@ impl MirrorView<'_> {
                 continue;
             }
             let missing = self.states.never_copied(self.mirror, name);
-            let pair_copies_it = pair_records
-                .get(name)
-                .is_some_and(|record| !record.was_with_clients());
-            if missing > 0 && !pair_copies_it {
-                let text = format!(
-                    "the stop came before the end of the first copy, so {missing} offsets of \
-                     {name} are missing"
-                );
-                texts.insert(Arc::clone(name), text);
-            }
+            texts.extend(
+                incomplete_copy_text(name, missing, pair_records.get(name))
+                    .map(|text| (Arc::clone(name), text)),
+            );
         }
 
         let source = self.source.name;
@@ -109,8 +103,7 @@ impl MirrorView<'_> {
     ) -> Vec<Finding> {
         let prefixes: BTreeSet<_> = records.keys().map(|name| rescue_prefix(name)).collect();
         let belongs_to_mirror = |rescue_topic: &str| {
-            // The name of the rescued topic is in front of the last two dots.
-            rescue_topic.rsplitn(3, '.').last().is_some_and(|topic| {
+            rescued_topic_name(rescue_topic).is_some_and(|topic| {
                 self.inspector.selector.selects_name(topic)
                     || prefixes.contains(&rescue_prefix(topic))
             })
@@ -142,5 +135,71 @@ impl MirrorView<'_> {
             findings.push(Finding::new(Task, Code::RescueTopic, text, remedy));
         }
         findings
+    }
+}
+
+/// The task for a stopped topic whose first copy lacks `missing` offsets. There is none once the
+/// pair copies the topic back over its original.
+fn incomplete_copy_text(
+    topic: &str,
+    missing: i64,
+    pair_record: Option<&TopicValue>,
+) -> Option<String> {
+    let pair_copies_it = pair_record.is_some_and(|record| !record.was_with_clients());
+    (missing > 0 && !pair_copies_it).then(|| {
+        format!(
+            "the stop came before the end of the first copy, so {missing} offsets of {topic} are \
+             missing"
+        )
+    })
+}
+
+/// The part of a rescue topic's name in front of its last two dots. A long name is shortened there.
+fn rescued_topic_name(rescue_topic: &str) -> Option<&str> {
+    rescue_topic.rsplitn(3, '.').last()
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::topics::rescue::rescue_topic;
+
+    use super::*;
+
+    #[test]
+    fn an_incomplete_copy_is_a_task_until_the_pair_holds_the_original() {
+        let not_held = TopicValue::default();
+        let held = TopicValue {
+            restored_configs: vec![("retention.bytes".into(), None)],
+            ..TopicValue::default()
+        };
+        let text =
+            "the stop came before the end of the first copy, so 4 offsets of orders are missing";
+
+        let cases = [
+            (0, None, None),
+            (4, None, Some(text)),
+            (4, Some(&not_held), Some(text)),
+            (4, Some(&held), None),
+        ];
+        for (missing, pair_record, expected) in cases {
+            let task = incomplete_copy_text("orders", missing, pair_record);
+            assert_eq!(task.as_deref(), expected, "{missing} {pair_record:?}");
+        }
+    }
+
+    #[test]
+    fn a_rescue_topic_leads_back_to_its_topic() {
+        for topic in ["orders", "eu.orders.v1", "orders.diverged"] {
+            assert_eq!(rescued_topic_name(&rescue_topic(topic, 0)), Some(topic));
+        }
+    }
+
+    #[test]
+    fn a_shortened_name_has_the_rescue_prefix_of_its_topic() {
+        let topic = "t".repeat(249);
+        let name = rescue_topic(&topic, 0);
+        let shortened = rescued_topic_name(&name).unwrap();
+        assert_ne!(shortened, topic);
+        assert_eq!(rescue_prefix(shortened), rescue_prefix(&topic));
     }
 }

@@ -161,12 +161,20 @@ impl MirrorView<'_> {
                 None => {}
             }
         }
-        if without_original.is_empty() {
-            return;
+        if !without_original.is_empty() {
+            self.confirm_gone_sources(without_original, &records, problems)
+                .await;
         }
+    }
 
-        // The remedy deletes the copy, and its site may have failed over since this view of its
-        // records. So the finding needs the newest records, and they must not have changed.
+    /// The remedy for a gone original deletes the copy, and its site may have failed over since
+    /// `records` were read. So the finding needs the newest records, and they must still agree.
+    async fn confirm_gone_sources(
+        &self,
+        without_original: Vec<&Arc<str>>,
+        records: &BTreeMap<Arc<str>, TopicValue>,
+        problems: &mut Problems,
+    ) {
         let has_newest_records = self.read_records_to_end().await;
         for name in without_original {
             let newest = self.states.topic(self.mirror, name);
@@ -209,13 +217,8 @@ impl MirrorView<'_> {
             }
 
             let listed_source = self.source.listing.is_some().then_some(source_id);
-            noted.contains(name)
-                || has_ended(
-                    record,
-                    listed_source,
-                    destination_id,
-                    self.pairing.is_some(),
-                )
+            let has_pair = self.pairing.is_some();
+            noted.contains(name) || has_ended(record, listed_source, destination_id, has_pair)
         });
         records.into_keys().collect()
     }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use truemirror_domain::reasons::Code;
 
-/// The worst comes first.
+/// What a finding means for a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {

@@ -36,12 +36,14 @@ pub(crate) struct MirrorView<'v> {
 }
 
 impl MirrorView<'_> {
-    /// False for a mirror that stands by. The other verdict has the findings about both mirrors.
+    /// True if a switch would use this mirror, and false if the mirror stands by. In a pair, the
+    /// verdict on such a mirror has the findings that are about both.
     pub(crate) fn leads(&self) -> bool {
         let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
     }
 
+    /// The command line that applies `verb` to these topics of the mirror.
     pub(crate) fn command(&self, verb: &str, topics: &[Arc<str>]) -> String {
         let mirror = self.mirror;
         format!(

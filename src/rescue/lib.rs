@@ -31,7 +31,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
 use self::batch::Batcher;
-use self::logs::Ends;
+use self::logs::LogBounds;
 use self::shifted::Originals;
 pub use self::topic::RescueTopic;
 use self::writer::Writer;
@@ -39,8 +39,8 @@ use self::writer::Writer;
 /// Partitions that are saved at the same time. Each holds a batch of both logs and one to write.
 const SAVED_AT_ONCE: usize = 4;
 
-/// How often the ends of the logs are looked at until nobody writes any more.
-const PASSES: u32 = 10;
+/// The most passes over a topic. Each pass saves what other programs have written since the last.
+const MOST_PASSES: u32 = 10;
 
 /// Why records could not be saved. Nothing may be deleted or cut then.
 #[derive(Debug, thiserror::Error)]
@@ -137,11 +137,11 @@ struct SavedPartition {
 #[derive(Debug)]
 pub struct Rescue {
     parts: RescueParts,
-    /// Connections of its own: the background refresh of a mirror forgets topics that are not
-    /// mirrored. `None` if records are only counted.
-    writing: Option<Cluster>,
+    /// The destination, for writing to the rescue topic; `None` if records are only counted. It has
+    /// its own connections, because the cluster of a mirror forgets topics that are not mirrored.
+    write_cluster: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
-    created: OnceCell<TopicId>,
+    rescue_topic_id: OnceCell<TopicId>,
 }
 
 impl Rescue {
@@ -150,10 +150,10 @@ impl Rescue {
     /// # Errors
     /// If an address of the destination is wrong.
     pub fn new(parts: RescueParts) -> Result<Self, RescueError> {
-        let writing = parts.destination.anew()?;
-        writing.set_topics([Arc::clone(&parts.rescue_topic)]);
+        let write_cluster = parts.destination.anew()?;
+        write_cluster.set_topics([Arc::clone(&parts.rescue_topic)]);
         Ok(Self {
-            writing: Some(writing),
+            write_cluster: Some(write_cluster),
             ..Self::counting(parts)
         })
     }
@@ -162,8 +162,8 @@ impl Rescue {
     #[doc(hidden)]
     pub fn counting(parts: RescueParts) -> Self {
         Self {
-            writing: None,
-            created: OnceCell::new(),
+            write_cluster: None,
+            rescue_topic_id: OnceCell::new(),
             parts,
         }
     }
@@ -179,16 +179,16 @@ impl Rescue {
         let mut saved_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let mut records = 0_u64;
 
-        for _ in 0..PASSES {
+        for _ in 0..MOST_PASSES {
             let saves = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = TopicPartition::new(&self.parts.topic, index);
-                let ends = self.parts.read_ends(&partition).await?;
+                let bounds = self.parts.read_bounds(&partition).await?;
                 let from = saved_ends.get(&index).or_else(|| differs_at.get(&index));
-                let from = from.copied().unwrap_or(ends.destination_start);
-                let records = self.save(&partition, &ends, from).await?;
+                let from = from.copied().unwrap_or(bounds.destination_start);
+                let records = self.save(&partition, &bounds, from).await?;
                 Ok::<_, RescueError>(SavedPartition {
                     index,
-                    end: ends.destination_end,
+                    end: bounds.destination_end,
                     records,
                 })
             });
@@ -212,8 +212,8 @@ impl Rescue {
 
     /// Closes the connections to the rescue topic.
     pub async fn close(&self) {
-        if let Some(writing) = &self.writing {
-            writing.close().await;
+        if let Some(write_cluster) = &self.write_cluster {
+            write_cluster.close().await;
         }
     }
 
@@ -225,17 +225,18 @@ impl Rescue {
     /// See [`RescueError`]. The next call continues.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
         let partition = TopicPartition::new(&self.parts.topic, index);
-        let ends = self.parts.read_ends(&partition).await?;
-        self.save(&partition, &ends, from).await
+        let bounds = self.parts.read_bounds(&partition).await?;
+        self.save(&partition, &bounds, from).await
     }
 
     async fn save(
         &self,
         partition: &TopicPartition,
-        ends: &Ends,
+        bounds: &LogBounds,
         from: i64,
     ) -> Result<u64, RescueError> {
         let logs = BySide::from_fn(|side| self.parts.log(side, partition));
+        // The source's records from the first foreign record on, once there is such a record.
         let mut originals = None;
         let mut batcher = Batcher::default();
         let mut writer = None;
@@ -243,14 +244,17 @@ impl Rescue {
 
         // Consumers have seen no record of an open transaction. Its records are saved, because
         // nobody can commit them later.
-        let from = from.max(ends.destination_start);
-        let decided = from..ends.destination_stable;
-        let undecided = from.max(ends.destination_stable)..ends.destination_end;
+        let from = from.max(bounds.destination_start);
+        let decided = from..bounds.destination_stable;
+        let undecided = from.max(bounds.destination_stable)..bounds.destination_end;
+
+        // The source is always read as its consumers see it.
+        let read_source = |range| logs.source.read(range, true).sparing();
 
         for (range, read_committed) in [(decided, true), (undecided, false)] {
-            let at_source = range.start.max(ends.source_start)..range.end.min(ends.source_end);
+            let at_source = range.start.max(bounds.source_start)..range.end.min(bounds.source_end);
             let copy = logs.destination.read(range, read_committed).sparing();
-            let mut pairs = ZipReader::new(logs.source.read(at_source, true).sparing(), [copy]);
+            let mut pairs = ZipReader::new(read_source(at_source), [copy]);
 
             while let Some(pair) = pairs.next_pair().await.map_err(|unread| unread.error)? {
                 let Some(record) = pair.to_rescue().cloned() else {
@@ -261,7 +265,7 @@ impl Rescue {
                 // Such a copy is skipped only if the source has the same record.
                 if !pair.is_copy() {
                     originals
-                        .get_or_insert_with(|| originals_from(record.offset, &logs.source, ends));
+                        .get_or_insert_with(|| originals_from(record.offset, &logs.source, bounds));
                 } else if let Some(originals) = &mut originals
                     && originals.take(&record).await?
                 {
@@ -270,13 +274,13 @@ impl Rescue {
 
                 records = records.saturating_add(1);
                 if let Some(batch) = batcher.push(record) {
-                    self.write(&mut writer, partition, ends, batch).await?;
+                    self.write(&mut writer, partition, bounds, batch).await?;
                 }
             }
         }
 
         if let Some(batch) = batcher.finish() {
-            self.write(&mut writer, partition, ends, batch).await?;
+            self.write(&mut writer, partition, bounds, batch).await?;
         }
         Ok(records)
     }
@@ -286,16 +290,16 @@ impl Rescue {
         &self,
         writer: &mut Option<Writer>,
         partition: &TopicPartition,
-        ends: &Ends,
+        bounds: &LogBounds,
         records: Vec<Record>,
     ) -> Result<(), RescueError> {
-        let Some(writing) = &self.writing else {
+        let Some(write_cluster) = &self.write_cluster else {
             return Ok(());
         };
 
         let writer = match writer {
             Some(writer) => writer,
-            None => writer.insert(self.open_writer(writing, partition, ends).await?),
+            None => writer.insert(self.open_writer(write_cluster, partition, bounds).await?),
         };
         writer.write(records).await
     }
@@ -303,25 +307,33 @@ impl Rescue {
     /// A writer that goes on behind the records that an earlier attempt has saved.
     async fn open_writer(
         &self,
-        writing: &Cluster,
+        write_cluster: &Cluster,
         partition: &TopicPartition,
-        ends: &Ends,
+        bounds: &LogBounds,
     ) -> Result<Writer, RescueError> {
-        let topic_id = self.created.get_or_try_init(|| self.create_topic(writing));
-        let mut writer = Writer::new(writing, &self.parts, partition.partition, *topic_id.await?);
+        let creating = self
+            .rescue_topic_id
+            .get_or_try_init(|| self.create_topic(write_cluster));
+        let topic_id = *creating.await?;
+        let mut writer = Writer::new(write_cluster, &self.parts, partition.partition, topic_id);
 
         if let Some(offset) = writer.last_saved_offset().await? {
-            let start = offset.max(ends.destination_start);
-            let end = offset.saturating_add(1).min(ends.destination_end);
+            let start = offset.max(bounds.destination_start);
+            let end = offset.saturating_add(1).min(bounds.destination_end);
             let log = self.parts.log(Side::Destination, partition);
-            let batch = log.read(start..end, false).sparing().next().await?;
+            let read_committed = false;
+            let batch = log
+                .read(start..end, read_committed)
+                .sparing()
+                .next()
+                .await?;
             writer.confirm_last_saved(batch.as_ref().and_then(|batch| batch.records.first()));
         }
         Ok(writer)
     }
 
     /// Creates the rescue topic, unless an earlier process has done so.
-    async fn create_topic(&self, writing: &Cluster) -> Result<TopicId, RescueError> {
+    async fn create_topic(&self, write_cluster: &Cluster) -> Result<TopicId, RescueError> {
         let parts = &self.parts;
         let name = &parts.rescue_topic;
         let topic = RescueTopic {
@@ -331,7 +343,7 @@ impl Rescue {
             replication_factor: parts.replication_factor,
         };
 
-        let controller = writing.controller().await?;
+        let controller = write_cluster.controller().await?;
         match topic.create(&controller, parts.request_timeout).await {
             Ok(topic_id) if !topic_id.is_zero() => return Ok(topic_id),
             Ok(_) => {}
@@ -341,10 +353,10 @@ impl Rescue {
 
         // The response has no id, so the metadata must tell it.
         let topics = Topics::Named(vec![Arc::clone(name)]);
-        Ok(writing.refresh(topics).await?.topic_id(name))
+        Ok(write_cluster.refresh(topics).await?.topic_id(name))
     }
 }
 
-fn originals_from(offset: i64, source: &Log, ends: &Ends) -> Originals {
-    Originals::new(source, offset.max(ends.source_start)..ends.source_end)
+fn originals_from(offset: i64, source: &Log, bounds: &LogBounds) -> Originals {
+    Originals::new(source, offset.max(bounds.source_start)..bounds.source_end)
 }

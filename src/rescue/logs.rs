@@ -10,14 +10,16 @@ use truemirror_kafka::records::log::Log;
 
 use super::{RescueError, RescueParts};
 
-/// Starts and ends of both logs. Ends are exclusive.
+/// The starts and ends of both logs of a partition. Ends are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ends {
+pub(super) struct LogBounds {
     pub(super) source_start: i64,
     /// The source's last stable offset.
     pub(super) source_end: i64,
     pub(super) destination_start: i64,
+    /// The destination's last stable offset.
     pub(super) destination_stable: i64,
+    /// The destination's high watermark.
     pub(super) destination_end: i64,
 }
 
@@ -30,8 +32,11 @@ impl RescueParts {
         log.with_timeout(self.request_timeout)
     }
 
-    /// Requests the ends from both leaders.
-    pub(super) async fn read_ends(&self, partition: &TopicPartition) -> Result<Ends, RescueError> {
+    /// Asks both leaders.
+    pub(super) async fn read_bounds(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<LogBounds, RescueError> {
         let timeout = self.request_timeout;
         let source = LogEnds::new(&self.source, Lane::Compare, timeout, [LogStart, LastStable]);
         let kinds = [LogStart, LastStable, HighWatermark];
@@ -47,7 +52,7 @@ impl RescueParts {
 
         let [source_start, source_end] = at_source;
         let [destination_start, destination_stable, destination_end] = at_destination;
-        Ok(Ends {
+        Ok(LogBounds {
             source_start,
             source_end,
             destination_start,

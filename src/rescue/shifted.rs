@@ -1,5 +1,5 @@
-//! Finds the copies that landed behind the records of another writer. The source has them at lower
-//! offsets, so they need no rescue.
+//! Recognises copies that landed behind the records of another writer, and so at higher offsets
+//! than their originals. The source has them, so they need no rescue.
 
 use std::collections::VecDeque;
 
@@ -9,32 +9,36 @@ use truemirror_wire::records::Record;
 
 use super::ReadError;
 
-/// The records of the source from the first foreign record on. Shifted copies have their order.
+/// The records of the source from the first foreign record on. Shifted copies have the same order.
 pub(super) struct Originals {
     reader: VisibleReader,
-    next: VecDeque<Record>,
+    /// The records that are read and not taken yet.
+    buffered: VecDeque<Record>,
 }
 
 impl Originals {
     pub(super) fn new(source: &Log, range: std::ops::Range<i64>) -> Self {
+        let read_committed = true;
         Self {
-            reader: source.read(range, true).sparing(),
-            next: VecDeque::new(),
+            reader: source.read(range, read_committed).sparing(),
+            buffered: VecDeque::new(),
         }
     }
 
     /// Takes the next original and returns true, if `copy` is that record at another offset.
     pub(super) async fn take(&mut self, copy: &Record) -> Result<bool, ReadError> {
-        while self.next.is_empty()
+        while self.buffered.is_empty()
             && let Some(batch) = self.reader.next().await?
         {
-            self.next = batch.records.into();
+            self.buffered = batch.records.into();
         }
 
-        let is_original = |next: &mut Record| {
-            (&next.key, &next.value, &next.headers, next.timestamp)
-                == (&copy.key, &copy.value, &copy.headers, copy.timestamp)
+        let is_original = |original: &mut Record| {
+            original.key == copy.key
+                && original.value == copy.value
+                && original.headers == copy.headers
+                && original.timestamp == copy.timestamp
         };
-        Ok(self.next.pop_front_if(is_original).is_some())
+        Ok(self.buffered.pop_front_if(is_original).is_some())
     }
 }

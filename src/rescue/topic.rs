@@ -10,8 +10,8 @@ use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_confi
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
-/// With these configs no broker deletes a saved record. The timestamps are create times, because
-/// the appender would take a log append time for the mark of a repeated batch.
+/// With these configs no broker deletes a saved record. Timestamps must be create times: the
+/// appender takes a log append time in a response as the sign of a repeated batch.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("message.timestamp.type", "CreateTime"),
@@ -19,7 +19,8 @@ const CONFIGS: [(&str, &str); 4] = [
     ("retention.ms", "-1"),
 ];
 
-/// Every record fits that a broker takes at all (`socket.request.max.bytes`).
+/// The default of `socket.request.max.bytes`. With this limit, every record fits that such a broker
+/// takes at all.
 const LARGEST_BATCH: i64 = 100 << 20;
 
 /// A rescue topic that does not exist yet.
@@ -53,8 +54,8 @@ impl RescueTopic<'_> {
         Ok(())
     }
 
-    /// If a policy limits `max.message.bytes`, tries lower values, down to that of the rescued
-    /// topic and then the broker's default.
+    /// Sends CreateTopics. If a policy limits `max.message.bytes`, tries lower values, down to that
+    /// of the rescued topic and then the broker's default.
     async fn request(
         &self,
         controller: &Connection,
@@ -109,12 +110,9 @@ fn lower_limits(old_limit: Option<i64>) -> Vec<Option<i64>> {
     let mut limits: Vec<i64> = (0..=6).map(|power| 1 << (20 + power)).collect();
     limits.retain(|limit| old_limit.is_none_or(|old_limit| *limit > old_limit));
     limits.reverse();
-    limits
-        .into_iter()
-        .chain(old_limit)
-        .map(Some)
-        .chain([None])
-        .collect()
+
+    let explicit_limits = limits.into_iter().chain(old_limit).map(Some);
+    explicit_limits.chain([None]).collect()
 }
 
 #[cfg(test)]

@@ -16,11 +16,11 @@ use truemirror_wire::records::{Header, Record};
 
 use super::{RescueError, RescueParts};
 
-/// The owner name in producer ids of rescue partitions.
-const OWNER: &str = "\u{0}rescue";
+/// Takes the place of a mirror's name in the producer id of a rescue partition.
+const PRODUCER_OWNER: &str = "\u{0}rescue";
 
 /// The time limit for one batch, with elections and lost responses.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One partition of a rescue topic.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Writer {
     end_offset: i64,
     /// The first offset of the rescued log that the rescue partition does not have yet.
     first_unsaved: i64,
-    /// The record that was read last from the rescue partition.
+    /// The last record of the rescue partition, as of the last time that it was read.
     last_saved: Option<Record>,
 }
 
@@ -46,7 +46,7 @@ impl Writer {
         topic_id: TopicId,
     ) -> Self {
         let partition = TopicPartition::new(&parts.rescue_topic, index);
-        let config = AppendConfig::new(producer_id(OWNER, &partition, 0));
+        let config = AppendConfig::new(producer_id(PRODUCER_OWNER, &partition, 0));
         Self {
             appender: LogAppender::new(
                 cluster.clone(),
@@ -68,24 +68,21 @@ impl Writer {
 
     /// The offset that the last record of the rescue partition had in the rescued log.
     pub(super) async fn last_saved_offset(&mut self) -> Result<Option<i64>, RescueError> {
-        let settled = timeout(TIMEOUT, self.settle()).await;
-        settled.map_err(|_| self.late())??;
+        let settled = timeout(BATCH_TIMEOUT, self.settle()).await;
+        settled.map_err(|_| self.timed_out())??;
         Ok(self.last_saved.as_ref().and_then(old_offset))
     }
 
-    /// Takes the record that the rescued log has at [`Writer::last_saved_offset`] now. If it is not
-    /// the saved one, the log was cut since. Its offsets then have other records, and none of them
-    /// counts as saved.
+    /// `in_log` is the record that the rescued log has at [`Writer::last_saved_offset`] now. If it
+    /// is not the saved one, the log was cut since. Its offsets then have other records, and none
+    /// of them counts as saved.
     pub(super) fn confirm_last_saved(&mut self, in_log: Option<&Record>) {
-        let is_same = self
-            .last_saved
-            .as_ref()
-            .zip(in_log)
-            .is_some_and(|(saved, in_log)| {
-                let mut expected = marked(in_log, self.partition.partition, saved.timestamp);
-                expected.offset = saved.offset;
-                *saved == expected
-            });
+        let both_records = self.last_saved.as_ref().zip(in_log);
+        let is_same = both_records.is_some_and(|(saved, in_log)| {
+            let mut expected = with_old_position(in_log, self.partition.partition, saved.timestamp);
+            expected.offset = saved.offset;
+            *saved == expected
+        });
         if !is_same {
             self.first_unsaved = 0;
         }
@@ -94,8 +91,8 @@ impl Writer {
     /// Appends the records that the partition does not have yet. Returns when all in-sync replicas
     /// have them.
     pub(super) async fn write(&mut self, records: Vec<Record>) -> Result<(), RescueError> {
-        let written = timeout(TIMEOUT, self.try_to_write(records)).await;
-        written.map_err(|_| self.late())?
+        let written = timeout(BATCH_TIMEOUT, self.try_to_write(records)).await;
+        written.map_err(|_| self.timed_out())?
     }
 
     fn refused(&self, source: AppendFailure) -> RescueError {
@@ -103,10 +100,10 @@ impl Writer {
         RescueError::Append { partition, source }
     }
 
-    fn late(&self) -> RescueError {
+    fn timed_out(&self) -> RescueError {
         RescueError::Late {
             partition: self.partition.clone(),
-            after: TIMEOUT,
+            after: BATCH_TIMEOUT,
         }
     }
 
@@ -120,8 +117,10 @@ impl Writer {
 
             let index = self.partition.partition;
             let now_ms = (self.wall_clock_ms)();
-            let marked = records.iter().map(|record| marked(record, index, now_ms));
-            let appended = self.appender.append_now(marked.collect()).await;
+            let to_save = records
+                .iter()
+                .map(|record| with_old_position(record, index, now_ms));
+            let appended = self.appender.append_now(to_save.collect()).await;
 
             match appended {
                 Appended::Yes { base_offset } => {
@@ -143,10 +142,11 @@ impl Writer {
         }
     }
 
-    /// Makes the appender ready, and learns which old offsets the partition has.
+    /// Makes the appender ready, and learns up to which offset the rescued log is saved.
     async fn settle(&mut self) -> Result<(), RescueError> {
         loop {
             match self.appender.settle().await {
+                // A rescue partition has no original to compare with. Its last record says how far it is.
                 Standing::Compare { log_end_offset } => {
                     self.read_last(log_end_offset).await?;
                     self.appender.compared(Comparison::Equal);
@@ -165,11 +165,10 @@ impl Writer {
         }
 
         let log = Log::new(&self.cluster, &self.partition, self.topic_id);
-        let mut reader = log.read(end.saturating_sub(1).max(0)..end, false);
-        self.last_saved = reader
-            .next()
-            .await?
-            .and_then(|mut batch| batch.records.pop());
+        let read_committed = false;
+        let mut reader = log.read(end.saturating_sub(1).max(0)..end, read_committed);
+        let last_batch = reader.next().await?;
+        self.last_saved = last_batch.and_then(|mut batch| batch.records.pop());
 
         let last_offset = self.last_saved.as_ref().and_then(old_offset);
         self.first_unsaved = last_offset.map_or(0, |offset| offset.saturating_add(1));
@@ -178,8 +177,8 @@ impl Writer {
     }
 }
 
-/// The record for the rescue topic, with its old place in headers behind its own ones.
-fn marked(record: &Record, partition: i32, now_ms: i64) -> Record {
+/// The record for the rescue topic. Three more headers have its old partition, offset and time.
+fn with_old_position(record: &Record, partition: i32, now_ms: i64) -> Record {
     let header = |key: &'static str, value: String| Header {
         key: Bytes::from_static(key.as_bytes()),
         value: Some(value.into()),
@@ -203,10 +202,8 @@ fn marked(record: &Record, partition: i32, now_ms: i64) -> Record {
 fn old_offset(record: &Record) -> Option<i64> {
     let mut headers = record.headers.iter().rev();
     let header = headers.find(|header| header.key == OFFSET_HEADER)?;
-    std::str::from_utf8(header.value.as_ref()?)
-        .ok()?
-        .parse()
-        .ok()
+    let text = std::str::from_utf8(header.value.as_ref()?).ok()?;
+    text.parse().ok()
 }
 
 #[cfg(test)]
@@ -226,12 +223,12 @@ mod tests {
             value: Some(Bytes::from_static(b"v")),
             headers: vec![own.clone()],
         };
-        let saved = marked(&record, 3, 1_000);
+        let saved = with_old_position(&record, 3, 1_000);
         assert_eq!((saved.timestamp, &saved.value), (1_000, &record.value));
         assert_eq!(saved.headers[0], own);
         let added: Vec<String> = saved.headers[1..]
             .iter()
-            .map(|one| format!("{:?}={:?}", one.key, one.value.as_ref().unwrap()))
+            .map(|header| format!("{:?}={:?}", header.key, header.value.as_ref().unwrap()))
             .collect();
         assert_eq!(
             added,

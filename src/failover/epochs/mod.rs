@@ -21,7 +21,7 @@ pub(crate) use self::survey::missing_right;
 
 /// The pause after a change of the state topic: topics that stop together then share their
 /// requests.
-const GATHERING: Duration = Duration::from_millis(50);
+const GATHERING_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pause before a retry, if the state topic was unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -79,7 +79,7 @@ impl RaiseJob<'_> {
 
 impl Periodic for RaiseJob<'_> {
     async fn round(&mut self) -> Pause {
-        sleep(GATHERING).await;
+        sleep(GATHERING_PAUSE).await;
 
         let now = Instant::now();
         if self.has_work(now) {

@@ -18,19 +18,17 @@ use truemirror_kafka::consumer_groups::offsets::{
 use truemirror_sync::groups::read_all;
 use truemirror_sync::jobs::context::MirrorContext;
 
-/// Reads the commits of the selected groups at both clusters, and compares them.
+/// Reads the commits of the selected groups at both clusters, and compares them. `copies` has the
+/// start and the end of each copied log.
 pub(super) async fn read_repeats(
     context: &MirrorContext,
     filter: &NameFilter,
     copies: &Logs,
     request_timeout: Duration,
 ) -> Result<Vec<Repeat>, String> {
-    let responses = read_all(
-        &context.source,
-        |group| filter.matches(group),
-        request_timeout,
-    )
-    .await;
+    let is_selected = |group: &str| filter.matches(group);
+    let responses = read_all(&context.source, is_selected, request_timeout).await;
+
     let mut at_source = BrokerGroups::default();
     for (broker, response) in responses {
         let groups = response
@@ -58,19 +56,25 @@ async fn read_same_groups(
         .iter()
         .map(|(group, _)| Arc::clone(group))
         .collect();
-    let coordinators = coordinators(destination, &groups, request_timeout)
+    let coordinator_by_group = coordinators(destination, &groups, request_timeout)
         .await
         .map_err(|error| format!("coordinators of groups: {}", chain(&error)))?;
 
     let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
-    for (group, coordinator) in coordinators {
+    for (group, coordinator) in coordinator_by_group {
         let broker = coordinator.map_err(|code| format!("coordinator of group {group}: {code}"))?;
         by_broker.entry(broker).or_default().push(group);
     }
 
-    let is_share = |group: &Arc<str>| at_source.shares.contains(group);
+    let is_share_group = |group: &Arc<str>| at_source.shares.contains(group);
     let requests = by_broker.iter().map(|(broker, groups)| {
-        read_offsets_at(destination, *broker, groups, is_share, request_timeout)
+        read_offsets_at(
+            destination,
+            *broker,
+            groups,
+            is_share_group,
+            request_timeout,
+        )
     });
     let responses = join_all(requests).await;
 
@@ -100,14 +104,11 @@ fn repeats(
             None => return Err(format!("group {group}: the destination does not answer")),
         };
 
-        let repeat = repeat_of(
-            group,
-            BySide {
-                source,
-                destination,
-            },
-            copies,
-        );
+        let commits = BySide {
+            source,
+            destination,
+        };
+        let repeat = repeat_of(group, commits, copies);
         if repeat.records > 0 || repeat.without_offset > 0 {
             repeats.push(repeat);
         }
@@ -117,7 +118,8 @@ fn repeats(
     Ok(repeats)
 }
 
-/// Counts only the partitions that have a copy.
+/// The records that one group would read again, and its partitions without a commit at the
+/// destination. Counts only the partitions that have a copy.
 fn repeat_of(
     group: Arc<str>,
     commits: BySide<&BTreeMap<TopicPartition, Committed>>,

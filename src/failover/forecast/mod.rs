@@ -35,7 +35,7 @@ use self::unmatched::Overlap;
 use crate::listing::Lister;
 
 /// The time limit of each response. The caller waits for the forecast.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for counting the records of all partitions.
 const COUNTING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,8 +55,8 @@ pub struct Forecaster {
     long_poll: Duration,
 }
 
-/// The offsets behind the copy of one partition.
-struct Lag {
+/// The offsets of one partition that the source has behind the end of the copy.
+struct UncopiedTail {
     partition: TopicPartition,
     source_topic_id: TopicId,
     state: PartitionState,
@@ -103,7 +103,12 @@ impl Forecaster {
         };
         self.lister.selector.catch_up(&context.source).await;
         let partitions = self.partitions(self.lister.selected_topics(&metadata.source));
-        let (copies, _) = logs(&context.destination, partitions.keys().cloned(), TIMEOUT).await;
+        let (copies, _) = logs(
+            &context.destination,
+            partitions.keys().cloned(),
+            RESPONSE_TIMEOUT,
+        )
+        .await;
 
         (forecast.partitions, forecast.groups) = tokio::join!(
             self.losses(&partitions, &copies, &metadata.destination),
@@ -120,8 +125,8 @@ impl Forecaster {
         }
 
         let responses = tokio::join!(
-            timeout(TIMEOUT, context.source.refresh(Topics::All)),
-            timeout(TIMEOUT, context.destination.refresh(Topics::All)),
+            timeout(RESPONSE_TIMEOUT, context.source.refresh(Topics::All)),
+            timeout(RESPONSE_TIMEOUT, context.destination.refresh(Topics::All)),
         );
         match responses {
             (Ok(Ok(source)), Ok(Ok(destination))) => Ok(BySide {
@@ -154,31 +159,31 @@ impl Forecaster {
         destination: &Metadata,
     ) -> BTreeMap<TopicPartition, Loss> {
         let deadline = Instant::now() + COUNTING_TIMEOUT;
-        let lags = self.read_lags(partitions, copies, destination).await;
+        let tails = self.read_tails(partitions, copies, destination).await;
 
-        let counts =
-            stream::iter(lags).map(async |lag| (self.loss_behind_copy(&lag, deadline).await, lag));
+        let counts = stream::iter(tails)
+            .map(async |uncopied| (self.loss_behind_copy(&uncopied, deadline).await, uncopied));
         let mut counted: Vec<_> = counts.buffer_unordered(READ_AT_ONCE).collect().await;
 
         // The time may not suffice for all comparisons, so MIRRORING partitions come last. They
         // are compared too: the owner may be dead, or may not have noticed a changed source yet.
-        counted.sort_by_key(|(_, lag)| lag.state == PartitionState::Mirroring);
-        let comparisons = stream::iter(counted).map(async |(mut loss, lag)| {
-            let unmatched = self.count_unmatched(&lag, destination, deadline).await;
+        counted.sort_by_key(|(_, uncopied)| uncopied.state == PartitionState::Mirroring);
+        let comparisons = stream::iter(counted).map(async |(mut loss, uncopied)| {
+            let unmatched = self.count_unmatched(&uncopied, destination, deadline).await;
             loss.records = [loss.records, unmatched].into_iter().sum();
-            (lag.partition, loss)
+            (uncopied.partition, loss)
         });
         comparisons.buffer_unordered(READ_AT_ONCE).collect().await
     }
 
     /// Requests the ends of the logs from the source's leaders. Leaves out a partition with an
     /// unknown end at either cluster.
-    async fn read_lags(
+    async fn read_tails(
         &self,
         partitions: &Partitions,
         copies: &Logs,
         destination: &Metadata,
-    ) -> Vec<Lag> {
+    ) -> Vec<UncopiedTail> {
         let source = &self.lister.context.source;
         let leaders = source.leaders();
         let mut known: Vec<_> = partitions.keys().cloned().collect();
@@ -188,10 +193,10 @@ impl Forecaster {
 
         // The high watermark comes first, so the last stable offset is not lower than it was then.
         let kinds = [HighWatermark, LogStart, LastStable];
-        let log_ends = LogEnds::new(source, Lane::Control, TIMEOUT, kinds);
+        let log_ends = LogEnds::new(source, Lane::Control, RESPONSE_TIMEOUT, kinds);
         let responses = log_ends.of_all(&known).await;
 
-        let mut lags = Vec::new();
+        let mut tails = Vec::new();
         for (partition, response) in responses {
             let offsets = match response {
                 Ok([high_watermark, log_start, last_stable]) => SourceOffsets {
@@ -207,7 +212,7 @@ impl Forecaster {
 
             let copy = copies.get(&partition).cloned();
             let copy_end = copy.as_ref().map_or(0, |copy| *copy.end());
-            lags.push(Lag {
+            tails.push(UncopiedTail {
                 source_topic_id: leaders.topic_id(&partition.topic),
                 state: partitions.get(&partition).copied().unwrap_or_default(),
                 copy,
@@ -216,41 +221,48 @@ impl Forecaster {
                 partition,
             });
         }
-        lags
+        tails
     }
 
     /// The records of the source below the end of the copy that the copy does not have.
-    async fn count_unmatched(&self, lag: &Lag, destination: &Metadata, deadline: Instant) -> Count {
-        let Some(copy) = &lag.copy else {
+    async fn count_unmatched(
+        &self,
+        uncopied: &UncopiedTail,
+        destination: &Metadata,
+        deadline: Instant,
+    ) -> Count {
+        let Some(copy) = &uncopied.copy else {
             return Count::exactly(0);
         };
 
         let context = &self.lister.context;
-        let log = |cluster, topic_id| Log::new(cluster, &lag.partition, topic_id).within(TIMEOUT);
+        let log = |cluster, topic_id| {
+            Log::new(cluster, &uncopied.partition, topic_id).within(RESPONSE_TIMEOUT)
+        };
         let overlap = Overlap {
             logs: BySide {
-                source: log(&context.source, lag.source_topic_id),
+                source: log(&context.source, uncopied.source_topic_id),
                 destination: log(
                     &context.destination,
-                    destination.topic_id(&lag.partition.topic),
+                    destination.topic_id(&uncopied.partition.topic),
                 ),
             },
             starts: BySide {
-                source: lag.source.log_start,
+                source: uncopied.source.log_start,
                 destination: *copy.start(),
             },
-            end_offset: lag.range.start,
+            end_offset: uncopied.range.start,
         };
         if Instant::now() >= deadline {
             return overlap.upper_limit();
         }
 
-        let counted = timeout_at(deadline, overlap.count_unmatched(lag.state)).await;
+        let counted = timeout_at(deadline, overlap.count_unmatched(uncopied.state)).await;
         match counted {
             Ok(Ok(count)) => count,
             Ok(Err(error)) => {
                 debug!(
-                    partition = %lag.partition,
+                    partition = %uncopied.partition,
                     error = %chain(&error),
                     "copy not compared with the source"
                 );
@@ -261,14 +273,14 @@ impl Forecaster {
     }
 
     /// Counts the records behind the copy, or else gives their offsets as an upper limit.
-    async fn loss_behind_copy(&self, lag: &Lag, deadline: Instant) -> Loss {
-        let offsets = lag.range.end.saturating_sub(lag.range.start);
+    async fn loss_behind_copy(&self, uncopied: &UncopiedTail, deadline: Instant) -> Loss {
+        let offsets = uncopied.range.end.saturating_sub(uncopied.range.start);
         if offsets <= COUNTED_OFFSETS {
-            let counted = timeout_at(deadline, self.read_loss(lag)).await;
+            let counted = timeout_at(deadline, self.read_loss(uncopied)).await;
             match counted {
                 Ok(Ok(loss)) => return loss,
                 Ok(Err(error)) => debug!(
-                    partition = %lag.partition,
+                    partition = %uncopied.partition,
                     error = %chain(&error),
                     "records behind the copy not counted"
                 ),
@@ -279,16 +291,18 @@ impl Forecaster {
         Loss {
             records: Count::up_to(offsets),
             waiting_since_ms: None,
-            open: self.open_transactions(&lag.partition).await,
+            open: self.open_transactions(&uncopied.partition).await,
         }
     }
 
-    async fn read_loss(&self, lag: &Lag) -> Result<Loss, ReadError> {
+    async fn read_loss(&self, uncopied: &UncopiedTail) -> Result<Loss, ReadError> {
         let source = &self.lister.context.source;
-        let log = Log::new(source, &lag.partition, lag.source_topic_id).within(TIMEOUT);
-        let mut reader = log.read(lag.range.clone(), false);
+        let log = Log::new(source, &uncopied.partition, uncopied.source_topic_id)
+            .within(RESPONSE_TIMEOUT);
+        let read_committed = false;
+        let mut reader = log.read(uncopied.range.clone(), read_committed);
 
-        let mut tail = Tail::new(lag.source.last_stable);
+        let mut tail = Tail::new(uncopied.source.last_stable);
         while let Some(batch) = reader.next().await? {
             let first_record = batch.records.first();
             tail.see(&Batch {
@@ -310,8 +324,12 @@ impl Forecaster {
         let source = &self.lister.context.source;
         let (leader, _) = source.leader(partition)?;
         let connection = source.broker(leader, Lane::Control).await.ok()?;
-        let response =
-            describe_producers(&connection, std::slice::from_ref(partition), TIMEOUT).await;
+        let response = describe_producers(
+            &connection,
+            std::slice::from_ref(partition),
+            RESPONSE_TIMEOUT,
+        )
+        .await;
         let (_, producers) = response.ok()?.pop()?;
 
         let transactions = producers
@@ -331,6 +349,6 @@ impl Forecaster {
         let Some(filter) = &self.groups else {
             return Err("mirror.groups.sync is false: truemirror does not copy offsets".to_owned());
         };
-        groups::read_repeats(&self.lister.context, filter, copies, TIMEOUT).await
+        groups::read_repeats(&self.lister.context, filter, copies, RESPONSE_TIMEOUT).await
     }
 }

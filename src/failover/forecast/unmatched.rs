@@ -14,8 +14,8 @@ use truemirror_verify::zip::ZipReader;
 /// The most offsets that are compared. Earlier records are counted by their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
 
-/// The search for the last record reads so many offsets, one window after the other. A log can end
-/// with markers and aborted records.
+/// The search for the last record reads this many offsets at the end of the logs, and the next
+/// number if they have no record. A log can end with markers and aborted records.
 const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
 
 /// Both logs of a partition, up to an offset that both have reached.
@@ -69,7 +69,10 @@ impl Overlap {
     async fn compare(&self, range: Range<i64>) -> Result<Matches, Unread> {
         let read = |side: Side| {
             let start = range.start.max(self.starts[side]);
-            self.logs[side].read(start..range.end, true).sparing()
+            let read_committed = true;
+            self.logs[side]
+                .read(start..range.end, read_committed)
+                .sparing()
         };
         let copy = read(Side::Destination);
         let mut logs = ZipReader::new(read(Side::Source), [copy]);

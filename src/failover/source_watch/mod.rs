@@ -23,7 +23,7 @@ use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::with_command;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::types::{ProducerId, TopicPartition};
-use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::cluster::{Metadata, TopicMetadata, Topics};
 use truemirror_kafka::offsets::transactions::transactional_ids;
 use truemirror_kafka::records::log::Log;
 use truemirror_sync::jobs::context::MirrorContext;
@@ -32,7 +32,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use self::reads::{read_ends, read_sample};
 
-/// The least time between two passes over the read model.
+/// The least time between two rounds.
 const SPACING: Duration = Duration::from_millis(200);
 
 /// The reads of one round end after this time. The next round begins with the rest.
@@ -80,7 +80,8 @@ struct WatchedTopic {
     /// The record of the topic, with the watch as it was before this round.
     record: TopicValue,
     watch: SourceWatch,
-    /// Records below a baseline that was taken in this round, and that the stop could not see.
+    /// The records that the source had before the watch began, and that the stop could not report
+    /// because the source was silent. Counts only those that this round has found.
     old_tail: i64,
 }
 
@@ -98,7 +99,8 @@ impl Periodic for WatchJob {
         if is_full_round {
             self.next_full_round = Instant::now() + self.context.refresh_interval;
         }
-        // A change of the state topic starts a round too, so that a stop gets its baseline at once.
+        // A change of the state topic starts a round too, so that the watch of a new stop learns at once
+        // where the source's logs end.
         Pause::UntilChange(SPACING, Some(self.next_full_round))
     }
 }
@@ -196,8 +198,8 @@ impl WatchJob {
         let deadline = Instant::now() + READ_TIMEOUT;
         let mut unnamed_producers = BTreeSet::new();
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
-            // Reads end in any order, and the queue only counts them. So the next round does not
-            // begin with a log that never responds.
+            // Reads end in any order, and each result removes the first entry, whichever log it is about.
+            // So the queue moves past a log that never responds, and the next round begins behind it.
             unread.pop_front();
 
             let sample = match sample {
@@ -246,21 +248,8 @@ impl WatchJob {
 
         let metadata = context.source.refresh(Topics::Named(names)).await.ok()?;
         for (name, at_source) in &metadata.topics {
-            let Some(topic) = topics.get_mut(name) else {
-                continue;
-            };
-            if at_source.error.is_none() {
-                self.missing.remove(name);
-                listed(
-                    &mut topic.watch,
-                    at_source.topic_id,
-                    at_source.partitions.len(),
-                );
-            } else if at_source.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                && !self.missing.insert(Arc::clone(name))
-            {
-                // A single response can come from a broker that has just started.
-                deleted(&mut topic.watch);
+            if let Some(topic) = topics.get_mut(name) {
+                note_listing(&mut topic.watch, &mut self.missing, name, at_source);
             }
         }
         Some(metadata)
@@ -374,15 +363,32 @@ impl WatchJob {
     }
 }
 
+/// Updates a watch from the source's metadata. `missing` has the topics that the source did not know
+/// when it was last asked.
+fn note_listing(
+    watch: &mut SourceWatch,
+    missing: &mut BTreeSet<Arc<str>>,
+    name: &Arc<str>,
+    at_source: &TopicMetadata,
+) {
+    if at_source.error.is_none() {
+        missing.remove(name);
+        listed(watch, at_source.topic_id, at_source.partitions.len());
+    } else if at_source.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+        // A single such response can come from a broker that has just started.
+        let was_missing_before = !missing.insert(Arc::clone(name));
+        if was_missing_before {
+            deleted(watch);
+        }
+    }
+}
+
 /// True if a log ends elsewhere than its watch knows.
 fn has_news(topics: &WatchedTopics, ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let watched_end = |partition: &TopicPartition| {
         let partitions = &topics.get(&partition.topic)?.watch.partitions;
-        Some(
-            partitions
-                .get(usize::try_from(partition.partition).ok()?)?
-                .end,
-        )
+        let index = usize::try_from(partition.partition).ok()?;
+        Some(partitions.get(index)?.end)
     };
     ends.iter()
         .any(|(partition, end)| watched_end(partition) != Some(*end))
@@ -394,6 +400,27 @@ fn is_stopped(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let states = (0..i32::MAX).map_while(|index| context.states.model().partition(&key(index)));
     let mut states = states.peekable();
     states.peek().is_some() && states.all(|value| value.state == PartitionState::Stopped)
+}
+
+/// A change of the alarm about late writes that is worth a line in the log.
+#[derive(Debug, PartialEq, Eq)]
+enum AlarmChange {
+    /// The first late records, or another number of producers. More records alone are no change.
+    Raised(LateWrites),
+    EndedWithWatch,
+    RecordsGone,
+}
+
+impl AlarmChange {
+    fn of(topic: &WatchedTopic) -> Option<Self> {
+        match (topic.record.late_writes(), topic.watch.late_writes()) {
+            (Some(before), Some(now)) if before.producers.len() == now.producers.len() => None,
+            (_, Some(now)) => Some(Self::Raised(now)),
+            (Some(_), None) if topic.watch.is_over => Some(Self::EndedWithWatch),
+            (Some(_), None) => Some(Self::RecordsGone),
+            (None, None) => None,
+        }
+    }
 }
 
 fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
@@ -408,9 +435,8 @@ fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
         );
     }
 
-    match (watched.record.late_writes(), watched.watch.late_writes()) {
-        (Some(before), Some(now)) if before.producers.len() == now.producers.len() => {}
-        (_, Some(now)) => {
+    match AlarmChange::of(watched) {
+        Some(AlarmChange::Raised(now)) => {
             let remedy = with_command(LateWrites::REMEDY, mirror, topic);
             warn!(
                 mirror,
@@ -419,18 +445,114 @@ fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
                 "{now}; truemirror does not copy them; {remedy}"
             );
         }
-        (Some(_), None) if watched.watch.is_over => {
+        Some(AlarmChange::EndedWithWatch) => {
             info!(
                 mirror,
                 topic, "truemirror no longer watches the source for records after the stop"
             );
         }
-        (Some(_), None) => {
+        Some(AlarmChange::RecordsGone) => {
             info!(
                 mirror,
                 topic, "the source no longer has records from after the stop"
             );
         }
-        (None, None) => {}
+        None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::state_topic::source_watch::{LateProducer, WatchedPartition};
+    use truemirror_domain::types::TopicId;
+
+    use super::*;
+
+    const TOPIC_ID: TopicId = TopicId([1; 16]);
+
+    /// The watch of one partition that ends at offset 10.
+    fn watch(records: i64, producers: i64) -> SourceWatch {
+        let producer = |id| LateProducer {
+            producer_id: ProducerId(id),
+            transactional_id: None,
+        };
+        SourceWatch {
+            topic_id: TOPIC_ID,
+            partitions: vec![WatchedPartition {
+                end: 10,
+                records,
+                first_offset: 0,
+            }],
+            producers: (0..producers).map(producer).collect(),
+            ..SourceWatch::default()
+        }
+    }
+
+    fn topic(before: SourceWatch, now: SourceWatch) -> WatchedTopic {
+        WatchedTopic {
+            record: TopicValue {
+                source_watch: Some(before),
+                ..TopicValue::default()
+            },
+            watch: now,
+            old_tail: 0,
+        }
+    }
+
+    #[test]
+    fn the_log_names_new_producers_but_not_each_new_record() {
+        let raised = |watch: SourceWatch| watch.late_writes().map(AlarmChange::Raised);
+        let cases = [
+            (watch(0, 0), watch(0, 0), None),
+            (watch(0, 0), watch(3, 0), raised(watch(3, 0))),
+            (watch(3, 1), watch(9, 1), None),
+            (watch(3, 1), watch(9, 2), raised(watch(9, 2))),
+            (watch(3, 1), watch(0, 0), Some(AlarmChange::RecordsGone)),
+            (
+                watch(3, 1),
+                watch(3, 1).ended(),
+                Some(AlarmChange::EndedWithWatch),
+            ),
+            (watch(0, 0), watch(0, 0).ended(), None),
+        ];
+        for (row, (before, now, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(AlarmChange::of(&topic(before, now)), expected, "row {row}");
+        }
+    }
+
+    #[test]
+    fn every_end_that_the_watch_does_not_know_is_news() {
+        let topics = WatchedTopics::from([("orders".into(), topic(watch(0, 0), watch(0, 0)))]);
+        let cases = [(0, 10, false), (0, 11, true), (0, 9, true), (1, 0, true)];
+        for (index, end, expected) in cases {
+            let ends = BTreeMap::from([(TopicPartition::new("orders", index), end)]);
+            assert_eq!(has_news(&topics, &ends), expected, "{ends:?}");
+        }
+    }
+
+    #[test]
+    fn a_topic_is_deleted_after_two_responses_without_a_listing_between_them() {
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        let cases = [
+            (vec![unknown], false),
+            (vec![unknown, unknown], true),
+            (vec![unknown, ErrorCode::NONE, unknown], false),
+            (vec![denied, denied], false),
+        ];
+        for (errors, is_deleted) in cases {
+            let mut watch = watch(3, 1);
+            let mut missing = BTreeSet::new();
+            for error in &errors {
+                let at_source = TopicMetadata {
+                    topic_id: TOPIC_ID,
+                    is_internal: false,
+                    error: *error,
+                    partitions: BTreeMap::new(),
+                };
+                note_listing(&mut watch, &mut missing, &"orders".into(), &at_source);
+            }
+            assert_eq!(watch.late_writes().is_none(), is_deleted, "{errors:?}");
+        }
     }
 }

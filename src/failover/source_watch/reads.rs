@@ -19,6 +19,16 @@ use truemirror_kafka::records::tail::tail;
 /// So many bytes are read at the start of a range. Of a longer range only the tail follows.
 const HEAD_BYTES: usize = 64 * 1024;
 
+/// The watch reads uncommitted records too, because an open transaction shows its producer.
+const READ_COMMITTED: bool = false;
+
+/// The first batches of a range.
+struct Head {
+    batches: Vec<Written>,
+    /// The offset behind the batches.
+    end: i64,
+}
+
 /// The high watermarks of all partitions in `metadata` whose leader responds. Sends one request to
 /// each leader.
 pub(super) async fn read_ends(
@@ -62,38 +72,33 @@ pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadEr
     // If the way back has copied the last record, the new offsets need no further read.
     if look.expects_copies && !look.range.is_empty() {
         let end = look.range.end;
-        let (last, _) = read_head(log, end.saturating_sub(1)..end, 1).await?;
+        let last = read_head(log, end.saturating_sub(1)..end, 1).await?.batches;
         if last.iter().any(|batch| is_of_truemirror(batch.producer_id)) {
             return Ok(sample);
         }
     }
 
     if let Some(counted) = look.counted() {
-        let (first, _) = read_head(log, counted, 1).await?;
+        let first = read_head(log, counted, 1).await?.batches;
         sample.first_counted = first.first().map(|batch| batch.producer_id);
     }
 
-    let (head, position) = read_head(log, look.range.clone(), HEAD_BYTES).await?;
-    sample.head = head;
-    if position < look.range.end {
-        let rest = position..look.range.end;
-        let last = tail(log, rest, 0, false).await?;
-        sample.unread = last.from.saturating_sub(position);
+    let head = read_head(log, look.range.clone(), HEAD_BYTES).await?;
+    sample.head = head.batches;
+    if head.end < look.range.end {
+        let rest = head.end..look.range.end;
+        let last = tail(log, rest, 0, READ_COMMITTED).await?;
+        sample.unread = last.from.saturating_sub(head.end);
         sample.tail = last.batches.iter().map(to_written).collect();
     }
     Ok(sample)
 }
 
-/// The first batches of a range, until they have `bytes`, and the offset behind them. An open
-/// transaction shows its producer too.
-async fn read_head(
-    log: &Log,
-    mut range: Range<i64>,
-    bytes: usize,
-) -> Result<(Vec<Written>, i64), ReadError> {
+/// Reads batches until they have `bytes`. With 1, it reads only the first batch.
+async fn read_head(log: &Log, mut range: Range<i64>, bytes: usize) -> Result<Head, ReadError> {
     let mut batches = Vec::new();
     let mut bytes_left = bytes;
-    let mut reader = log.read(range.clone(), false).sparing();
+    let mut reader = log.read(range.clone(), READ_COMMITTED).sparing();
 
     while bytes_left > 0 {
         match Box::pin(reader.next()).await {
@@ -109,13 +114,16 @@ async fn read_head(
                 ..
             }) if log_start > position => {
                 range.start = log_start.min(range.end);
-                reader = log.read(range.clone(), false).sparing();
+                reader = log.read(range.clone(), READ_COMMITTED).sparing();
             }
             Err(error) => return Err(error),
         }
     }
 
-    Ok((batches, reader.position()))
+    Ok(Head {
+        batches,
+        end: reader.position(),
+    })
 }
 
 fn to_written(batch: &VisibleBatch) -> Written {

@@ -37,7 +37,7 @@ pub(super) async fn read_offsets(
     Ok(offsets)
 }
 
-/// Runs requests to the source. They get the time that a stop gives a silent source.
+/// Runs requests to the source, within the time after which a stop takes a source for dead.
 pub(super) async fn ask_source<T>(
     requests: impl Future<Output = Result<T, String>>,
 ) -> Result<T, Event> {

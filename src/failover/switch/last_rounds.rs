@@ -4,8 +4,8 @@ use truemirror_domain::failover::switch::Event;
 use truemirror_domain::status::JobName;
 use truemirror_sync::jobs::RoundError;
 
-/// Returns the event of the first failure that holds up the switch. The failures in front of it
-/// only cost a warning, and join `warnings` once.
+/// Returns the event of the first failure that holds up the switch: a retriable one, or one about
+/// ACLs. Each earlier failure is added to `warnings`, unless it is there already.
 pub(super) fn check_failures(
     failures: impl IntoIterator<Item = (JobName, RoundError)>,
     warnings: &mut Vec<String>,

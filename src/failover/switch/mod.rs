@@ -1,6 +1,7 @@
 //! Runs the switch of a mirror in the process that coordinates the mirror, from its record in the
 //! state topic. Must not begin a switch: the listener does.
 
+mod active_clients;
 mod context;
 mod dry_run;
 mod ends;
@@ -18,7 +19,7 @@ use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::context::Switcher;
-use self::run::{Clock, Interrupted, SwitchRun};
+use self::run::{Interrupted, SwitchClock, SwitchRun};
 
 /// The pause before a switch begins again from its record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -39,8 +40,9 @@ impl Switcher {
 /// Runs the recorded switch of a mirror whenever this process coordinates the mirror.
 struct SwitchJob<'s> {
     switcher: &'s Switcher,
-    /// The clock of the last switch. It outlives an interruption, so that this time counts too.
-    clock: Option<Clock>,
+    /// The clock of the last switch. It outlives an interruption, whose time counts towards the
+    /// timeout of the switch too.
+    clock: Option<SwitchClock>,
     /// The last switch with a warning about its write fence. Ids begin at 1.
     warned_switch_id: i32,
 }
@@ -55,7 +57,7 @@ impl SwitchJob<'_> {
 
         let clock = match self.clock {
             Some(clock) if clock.switch_id == switch.id => clock,
-            _ => Clock::start(&switch),
+            _ => SwitchClock::start(&switch),
         };
         self.clock = Some(clock);
 

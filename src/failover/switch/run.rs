@@ -37,16 +37,16 @@ const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 /// waits.
 const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time since the start of a switch: the recorded time, and then the time on the clock of this
-/// process.
+/// The time since the start of a switch: the time in its record when this process took it up, plus
+/// the time that has passed since.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
+pub(super) struct SwitchClock {
     pub(super) switch_id: i32,
     recorded: Duration,
     since: Instant,
 }
 
-impl Clock {
+impl SwitchClock {
     pub(super) fn start(switch: &SwitchValue) -> Self {
         Self {
             switch_id: switch.id,
@@ -65,6 +65,7 @@ impl Clock {
 pub(super) enum Interrupted {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+    /// The coordinator has refused a step, because the record or the comparison behind it is old.
     #[error("the state has changed in the meantime")]
     Overtaken,
 }
@@ -72,15 +73,15 @@ pub(super) enum Interrupted {
 /// One attempt of this process to bring a switch to its end.
 pub(super) struct SwitchRun<'s> {
     switcher: &'s Switcher,
-    clock: Clock,
-    /// The switch. Its step is always the recorded one.
+    clock: SwitchClock,
+    /// The switch as this process has last recorded it, with the changes for its next record.
     switch: SwitchValue,
     /// What applications can miss. These become warnings if the switch reaches its stop.
     losses: Vec<String>,
 }
 
 impl<'s> SwitchRun<'s> {
-    pub(super) fn new(switcher: &'s Switcher, clock: Clock, switch: SwitchValue) -> Self {
+    pub(super) fn new(switcher: &'s Switcher, clock: SwitchClock, switch: SwitchValue) -> Self {
         Self {
             switcher,
             clock,
@@ -265,7 +266,7 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    fn warn(&mut self, warning: String) {
+    fn add_warning(&mut self, warning: String) {
         let mirror = &self.switcher.context().mirror;
         warn!(%mirror, warning, "the switch goes on with a warning");
         self.switch.warnings.push(warning.into());
@@ -275,7 +276,7 @@ impl<'s> SwitchRun<'s> {
     /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         for loss in std::mem::take(&mut self.losses) {
-            self.warn(loss);
+            self.add_warning(loss);
         }
         self.switch.spend(self.time_since_last_record());
         self.switch.reason = None;
@@ -375,8 +376,8 @@ impl<'s> SwitchRun<'s> {
 
         match outcome {
             Ok(None) => {}
-            Ok(Some(warning)) => self.warn(warning),
-            Err(reason) => self.warn(format!(
+            Ok(Some(warning)) => self.add_warning(warning),
+            Err(reason) => self.add_warning(format!(
                 "the copy was complete at the stop, but later writes to the source are unknown: \
                  {reason}"
             )),
@@ -407,7 +408,7 @@ impl<'s> SwitchRun<'s> {
             record.is_none_or(|record| record.desired != DesiredState::Stopped)
         });
         if mirrored.len() < self.switch.topics.len() {
-            self.warn("a write fence of the stopped topics stays at the source".to_owned());
+            self.add_warning("a write fence of the stopped topics stays at the source".to_owned());
         }
 
         let lifted = timeout(LIFT_TIMEOUT, switcher.fence.lift(&mirrored)).await;
@@ -420,7 +421,7 @@ impl<'s> SwitchRun<'s> {
                 context.mirror
             ),
         };
-        self.warn(format!(
+        self.add_warning(format!(
             "the source may still deny writes; truemirror retries to lift the write fence: \
              {failure}"
         ));

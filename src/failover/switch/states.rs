@@ -13,28 +13,30 @@ use truemirror_wire::reason_text;
 
 /// Refuses a topic that the mirror does not copy.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
-    // A claim of a new topic has a stopped record for a moment, which is no command of an operator.
+    // While a mirror claims a new topic, its record says STOPPED although no operator has stopped it.
     if record.is_copied() || record.claim.is_some() {
         return Ok(());
     }
 
-    let (code, state) = match record.desired {
+    let (code, predicate) = match record.desired {
         DesiredState::Paused => (Code::TopicPaused, "is paused; resume it first"),
         DesiredState::Stopped => (Code::TopicStopped, "was stopped by another command"),
         DesiredState::Mirroring => (Code::AwaitsRepair, "is being recreated or truncated"),
     };
-    let reason = Reason::new(code, format!("topic {topic} {state}"));
+    let reason = Reason::new(code, format!("topic {topic} {predicate}"));
     Err(Event::Obstacle(reason_text::encode(&reason)))
 }
 
-/// The state of a partition that does not hold up a switch by itself.
+/// Whether the copy of a healthy partition runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyState {
+    /// No process has recorded a state of the partition yet.
     NotBegun,
     Mirroring,
 }
 
-/// Refuses a partition that will not be MIRRORING soon, and waits for one that is on its way.
+/// The error is the event for the switch: an obstacle for a partition that will not be MIRRORING
+/// soon, and a wait for one that is on its way.
 pub(super) fn check_partition(
     partition: &TopicPartition,
     value: &PartitionValue,
@@ -45,6 +47,7 @@ pub(super) fn check_partition(
         let reason = reason.unwrap_or("no reason is known");
         return Err(Event::Obstacle(format!("{partition} is FAILED: {reason}")));
     }
+
     if value.fill_stage != FillStage::None {
         return Err(Event::Obstacle(format!(
             "{partition} still has fillers that consumers would see; switch when truemirror \

@@ -10,6 +10,7 @@ use truemirror_sync::jobs::RoundError;
 /// Each message is complete, with its cause and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteFenceError {
+    /// Only an authorizer applies ACLs.
     #[error(
         "the {0} has no authorizer and cannot deny writes: set authorizer.class.name there, or \
          stop the producers and switch without --fence"
@@ -50,6 +51,7 @@ pub enum WriteFenceError {
     )]
     NotMirrored { topics: Vec<Arc<str>> },
 
+    /// truemirror changes ACLs only at the cluster that it knows as the mirror's source.
     #[error("the source has not responded yet, or is another cluster than the mirror began with")]
     UnconfirmedSource,
 
@@ -86,7 +88,7 @@ impl From<AclError> for WriteFenceError {
     }
 }
 
-/// Names one topic, and counts the others.
+/// Names the first topic, and counts the others.
 pub(super) fn in_words(topics: &[Arc<str>]) -> String {
     match topics {
         [] => "no topic".to_owned(),

@@ -2,8 +2,9 @@
 //! super users. Must not touch an ACL that the mirror did not create, or that another mirror has
 //! taken over (`sync/topics/hand_over.rs`).
 //!
-//! The record of a topic has the fence before the ACL exists, and until after its removal. A job on
-//! the mirror's coordinator removes a fence that no switch needs, and names a fence that stays.
+//! A topic's record names the fence from before the creation of the ACL until after its removal, so
+//! a crash leaves no unknown ACL. A job on the mirror's coordinator removes a fence that no switch
+//! needs, and warns of a fence that stays.
 
 mod error;
 mod fences;
@@ -19,7 +20,7 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
-use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::read_only;
 use truemirror_domain::topics::write_fence::{FenceState, KEEP_FENCE};
 use truemirror_host::random::random;
 use truemirror_kafka::admin::describe_cluster;
@@ -35,7 +36,7 @@ use self::error::in_words;
 use self::fences::{Fences, UpstreamRecords, will_remove_denial};
 
 /// Pause between two rounds of the job.
-const PAUSE: Duration = Duration::from_secs(2);
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
 /// The ids of the fences that a WARN has named.
 #[derive(Debug, Default)]
@@ -55,7 +56,7 @@ pub struct WriteFence {
 }
 
 impl WriteFence {
-    /// Prepares this for one mirror. Sends no request yet.
+    /// Sends no request yet.
     pub fn new(context: MirrorContext, upstream: Upstream) -> Self {
         Self {
             context,
@@ -97,8 +98,8 @@ impl WriteFence {
         self.check_earlier_stops(topics).await
     }
 
-    /// Refuses a topic whose ACL for all users a mirror into the source is about to remove. That
-    /// ACL would pass for a fence.
+    /// Refuses a topic that a mirror into the source has stopped, and whose read-only ACL it is
+    /// about to remove. That ACL equals a write fence, so `set` would rely on it.
     async fn check_earlier_stops(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         if self.stopping_upstream(topics).is_empty() {
             return Ok(());
@@ -131,9 +132,10 @@ impl WriteFence {
         self.check_source()?;
 
         let mut unfenced = topics.to_vec();
-        unfenced.retain(|topic| !existing.contains(&rule(topic)));
+        unfenced.retain(|topic| !existing.contains(&read_only::rule(topic)));
 
-        // The id is new, because the way back may have taken over an earlier fence of the topic.
+        // The id is new, because the way back may have taken over an earlier fence of the topic. Its
+        // lowest bit is set, because 0 in a record means no fence.
         let id = random::<i64>() | 1;
         let recorded = self.record(&unfenced, &FenceChange::Set(id)).await?;
         let mut unrecorded = unfenced;
@@ -142,9 +144,9 @@ impl WriteFence {
             return Err(WriteFenceError::NotMirrored { topics: unrecorded });
         }
 
-        let new_rules: Vec<AclRule> = recorded.keys().map(rule).collect();
+        let new_rules: Vec<AclRule> = recorded.keys().map(read_only::rule).collect();
         denials.create(&new_rules).await?;
-        let all_rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        let all_rules: Vec<AclRule> = topics.iter().map(read_only::rule).collect();
         denials.wait_until_applied(&all_rules).await?;
 
         if !new_rules.is_empty() {
@@ -211,7 +213,7 @@ impl WriteFence {
 
     async fn remove_acls(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         self.check_source()?;
-        let rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        let rules: Vec<AclRule> = topics.iter().map(read_only::rule).collect();
         Ok(self.denials().remove(&rules).await?)
     }
 
@@ -293,7 +295,7 @@ impl WriteFence {
             existing => existing?,
         };
         self.check_source()?;
-        topics.retain(|topic| !existing.contains(&rule(topic)));
+        topics.retain(|topic| !existing.contains(&read_only::rule(topic)));
         if topics.is_empty() {
             return Ok(());
         }
@@ -346,8 +348,8 @@ impl WriteFence {
         self.fences_of(model.mirror(mirror), model.topics(mirror))
     }
 
-    /// The fences now. Only the mirror's coordinator gets a response, so the response is also the
-    /// right to act.
+    /// The fences in the coordinator's own records. The call fails in every other process, so its
+    /// success also shows that this process may change them.
     async fn current_fences(&self) -> Result<Fences, WriteFenceError> {
         let MirrorContext { states, mirror, .. } = &self.context;
         let (mirror_record, topic_records) = states.records_here(mirror).await?;
@@ -398,7 +400,7 @@ impl Periodic for FenceJob<'_> {
     async fn round(&mut self) -> Pause {
         let MirrorContext { states, mirror, .. } = &self.fence.context;
         if !states.model().is_loaded() || self.fence.fences_in_model().is_empty() {
-            return Pause::UntilChange(PAUSE, None);
+            return Pause::UntilChange(ROUND_PAUSE, None);
         }
 
         if states.coordinates(mirror)
@@ -406,6 +408,6 @@ impl Periodic for FenceJob<'_> {
         {
             debug!(%mirror, %error, "the check of the write fence is retried");
         }
-        Pause::For(PAUSE)
+        Pause::For(ROUND_PAUSE)
     }
 }

@@ -1,0 +1,273 @@
+//! Describes the producers and groups that are active in the topics of a switch, for its dry run.
+//! Must not refuse a switch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::sleep;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, has_members, list_groups};
+use truemirror_kafka::offsets::OffsetKind::LogEnd;
+use truemirror_kafka::offsets::transactions;
+use truemirror_sync::groups::read_all;
+use truemirror_wire::api::producers::ProducerState;
+
+use super::context::Switcher;
+use super::ends::read_offsets;
+
+/// Producers without an id show only in the ends, which are watched for this time.
+const WATCH_TIME: Duration = Duration::from_secs(1);
+
+/// A producer counts as active for this long after the timestamp of its last record.
+const RECENT_MS: i64 = 60_000;
+
+/// What one producer has lately done in the topics of a switch.
+#[derive(Default)]
+struct ProducerActivity {
+    topics: BTreeSet<Arc<str>>,
+    has_open_transaction: bool,
+}
+
+fn in_words(topics: &BTreeSet<Arc<str>>) -> String {
+    let names: Vec<&str> = topics.iter().map(|name| &**name).collect();
+    abridged(&names, 5)
+}
+
+impl Switcher {
+    /// One line for each fact that an operator should know before the switch.
+    pub(super) async fn active_clients(
+        &self,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+    ) -> Result<Vec<String>, String> {
+        let partitions = self.list_partitions(topics, &options.patterns).await;
+        let partitions = partitions.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
+
+        let context = self.context();
+        let (losses, writes, producers, source_groups, destination_groups) = tokio::join!(
+            self.losses(topics),
+            self.growing_topics(&partitions.mirroring),
+            self.active_producers(&partitions.mirroring),
+            self.groups_with_members(&context.source, topics),
+            self.groups_with_members(&context.destination, topics),
+        );
+
+        let sections = [
+            ("writes", writes),
+            ("producers", producers),
+            ("groups at the source", source_groups),
+            ("groups at the destination", destination_groups),
+        ];
+        let mut lines = Vec::new();
+        for (subject, section) in sections {
+            match section {
+                Ok(section) => lines.extend(section),
+                Err(reason) => lines.push(format!("{subject} unknown: {reason}")),
+            }
+        }
+
+        let not_begun = partitions
+            .not_begun
+            .into_iter()
+            .map(|partition| partition.topic);
+        let new_topics: BTreeSet<_> = not_begun.chain(partitions.added_topics).collect();
+        if !new_topics.is_empty() {
+            lines.push(format!(
+                "new partitions in {}; the switch copies them first",
+                in_words(&new_topics)
+            ));
+        }
+
+        lines.extend(losses.iter().map(|loss| format!("WARNING: {loss}")));
+        Ok(lines)
+    }
+
+    async fn growing_topics(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
+        let context = self.context();
+        let read_log_ends =
+            || read_offsets(&context.source, partitions, LogEnd, context.request_timeout);
+        let before = read_log_ends().await?;
+        sleep(WATCH_TIME).await;
+        let after = read_log_ends().await?;
+        Ok(Vec::from_iter(growth_line(&before, &after)))
+    }
+
+    async fn active_producers(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
+        let context = self.context();
+        let states_by_partition =
+            transactions::producers(&context.source, partitions, context.request_timeout)
+                .await
+                .map_err(|error| error.to_string())?;
+        let now_ms = (context.wall_clock_ms)();
+        Ok(producer_lines(states_by_partition, now_ms))
+    }
+
+    /// The groups with members that have commits in these sorted topics.
+    async fn groups_with_members(
+        &self,
+        cluster: &Cluster,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<String>, String> {
+        let side = cluster.side();
+        let request_timeout = self.context().request_timeout;
+        let error_text = |error: GroupCallError| chain(&error).to_string();
+
+        let brokers: Vec<_> = cluster.leaders().brokers.keys().copied().collect();
+        let requests = brokers.into_iter().map(|broker| async move {
+            let connection = cluster.broker(broker, Lane::Groups).await?;
+            list_groups(&connection, request_timeout).await
+        });
+        let mut active_groups: BTreeSet<String> = BTreeSet::new();
+        for groups in join_all(requests).await {
+            let groups = groups.map_err(error_text)?.into_iter().filter(has_members);
+            active_groups.extend(groups.map(|group| group.group_id.as_str().to_owned()));
+        }
+
+        let responses = read_all(
+            cluster,
+            |group| active_groups.contains(group),
+            request_timeout,
+        )
+        .await;
+        let mut lines = Vec::new();
+        for (_, response) in responses {
+            for (group, offsets) in response.map_err(error_text)?.offsets {
+                let consumed_topics: BTreeSet<_> = offsets
+                    .unwrap_or_default()
+                    .into_keys()
+                    .map(|partition| partition.topic)
+                    .filter(|topic| topics.binary_search(topic).is_ok())
+                    .collect();
+                if !consumed_topics.is_empty() {
+                    let group = in_prose(&group);
+                    lines.push(format!(
+                        "group {group} has members at the {side}: {}",
+                        in_words(&consumed_topics)
+                    ));
+                }
+            }
+        }
+        lines.sort();
+        Ok(lines)
+    }
+}
+
+/// Names the topics in which a log end has changed between two readings.
+fn growth_line(
+    before: &BTreeMap<TopicPartition, i64>,
+    after: &BTreeMap<TopicPartition, i64>,
+) -> Option<String> {
+    let topics: BTreeSet<_> = after
+        .iter()
+        .filter(|(partition, end)| before.get(*partition) != Some(*end))
+        .map(|(partition, _)| Arc::clone(&partition.topic))
+        .collect();
+    (!topics.is_empty()).then(|| format!("records still arrive in {}", in_words(&topics)))
+}
+
+/// One line for each producer that has an open transaction or a recent record.
+fn producer_lines(
+    states_by_partition: BTreeMap<TopicPartition, Vec<ProducerState>>,
+    now_ms: i64,
+) -> Vec<String> {
+    let since_ms = now_ms.saturating_sub(RECENT_MS);
+
+    let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
+    for (partition, states) in states_by_partition {
+        for state in states {
+            let has_open_transaction = state.current_txn_start_offset >= 0;
+            if has_open_transaction || state.last_timestamp >= since_ms {
+                let activity = producers.entry(state.producer_id.0).or_default();
+                activity.topics.insert(Arc::clone(&partition.topic));
+                activity.has_open_transaction |= has_open_transaction;
+            }
+        }
+    }
+
+    let lines = producers.into_iter().map(|(id, activity)| {
+        let does = if activity.has_open_transaction {
+            "has an open transaction"
+        } else {
+            "has written within the last minute"
+        };
+        format!("producer {id} {does}: {}", in_words(&activity.topics))
+    });
+    lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::ProducerId;
+
+    use super::*;
+
+    const NOW_MS: i64 = 1_000_000;
+    const NO_TRANSACTION: i64 = -1;
+
+    #[test]
+    fn a_topic_gets_records_if_any_of_its_ends_has_changed() {
+        let partitions = [("orders", 0), ("orders", 1), ("payments", 0)];
+        let partitions = partitions.map(|(topic, index)| TopicPartition::new(topic, index));
+        let ends = |offsets: [i64; 3]| partitions.iter().cloned().zip(offsets).collect();
+
+        let cases = [
+            ([5, 5, 5], None),
+            ([5, 6, 5], Some("records still arrive in orders")),
+            ([6, 6, 6], Some("records still arrive in orders, payments")),
+            ([5, 5, 4], Some("records still arrive in payments")),
+        ];
+        for (after, expected) in cases {
+            let line = growth_line(&ends([5, 5, 5]), &ends(after));
+            assert_eq!(line.as_deref(), expected, "{after:?}");
+        }
+    }
+
+    fn producer(age_ms: i64, transaction_start: i64) -> ProducerState {
+        ProducerState {
+            producer_id: ProducerId(7),
+            last_timestamp: NOW_MS - age_ms,
+            current_txn_start_offset: transaction_start,
+            ..ProducerState::default()
+        }
+    }
+
+    #[test]
+    fn a_producer_is_active_with_a_recent_record_or_an_open_transaction() {
+        let recent = || producer(RECENT_MS, NO_TRANSACTION);
+        let old = || producer(RECENT_MS + 1, NO_TRANSACTION);
+        let open = || producer(RECENT_MS + 1, 0);
+
+        let cases = [
+            (old(), old(), ""),
+            (
+                recent(),
+                old(),
+                "producer 7 has written within the last minute: orders",
+            ),
+            (
+                old(),
+                open(),
+                "producer 7 has an open transaction: payments",
+            ),
+            (
+                open(),
+                recent(),
+                "producer 7 has an open transaction: orders, payments",
+            ),
+        ];
+        for (in_orders, in_payments, expected) in cases {
+            let states = BTreeMap::from([
+                (TopicPartition::new("orders", 0), vec![in_orders]),
+                (TopicPartition::new("payments", 0), vec![in_payments]),
+            ]);
+            assert_eq!(producer_lines(states, NOW_MS).join("\n"), expected);
+        }
+    }
+}
