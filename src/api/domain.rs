@@ -41,7 +41,7 @@ pub mod assign {
 }
 
 pub mod back_off {
-    pub use truemirror_domain::throughput::back_off::BackOff;
+    pub use crate::legacy::back_off::BackOff;
 }
 
 pub mod desired {

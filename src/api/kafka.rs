@@ -12,9 +12,10 @@ pub mod admin {
         AdminError, ConfigEntry, ConfigSource, Configs, Creatable, NewTopic, Refusal,
         alter_topic_configs, creatable_topic, create_partitions, create_topic, delete_topic,
         describe_broker_configs, describe_cluster, describe_configs, describe_group,
-        describe_groups, describe_some_configs, effective, incremental_alter_configs, passes,
-        to_be_copied, topic_configs,
+        describe_groups, describe_some_configs, effective, passes, to_be_copied, topic_configs,
     };
+
+    pub use crate::legacy::admin::incremental_alter_configs;
 }
 
 pub mod append {

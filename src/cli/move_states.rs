@@ -154,7 +154,8 @@ async fn log_ranges(
 
     let mut ranges = Vec::new();
     for (name, ends) in read_ends(cluster, &names, &VerifyOptions::default()).await {
-        let ends = ends.map_err(|error| format!("cannot read the ends of {name}: {error}"))?;
+        let ends =
+            ends.map_err(|error| format!("cannot read the ends of {name}: {}", chain(&error)))?;
         ranges.push((name, ends.log_start..ends.high_watermark));
     }
     ranges.sort_by_key(|(name, _)| name.partition);

@@ -197,7 +197,10 @@ impl<'a> Subject<'a> {
             .iter()
             .map(|partition| match responses.remove(partition) {
                 Some(Ok(ends)) => Ok((partition.partition, ends)),
-                Some(Err(reason)) => Err(Unknown(format!("{partition} at the {side}: {reason}"))),
+                Some(Err(error)) => {
+                    let reason = chain(&error);
+                    Err(Unknown(format!("{partition} at the {side}: {reason}")))
+                }
                 None => Err(Unknown(format!(
                     "the {side} does not say where {partition} ends"
                 ))),

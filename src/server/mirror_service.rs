@@ -128,7 +128,6 @@ impl MirrorService {
     }
 
     /// Lets a stop list the source of its mirror first, and a describe preview removals.
-    #[doc(hidden)]
     pub fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
         Self {
             sources: Some(sources),
@@ -137,7 +136,6 @@ impl MirrorService {
     }
 
     /// Lets a describe name the group of this process.
-    #[doc(hidden)]
     pub fn in_group(self, group_id: &str) -> Self {
         let group_id = Some(group_id.into());
         Self { group_id, ..self }

@@ -149,7 +149,6 @@ impl Takeover {
 
     /// The same takeovers through other connections to the cluster. Has a lock of its own, so it is
     /// only for checks.
-    #[doc(hidden)]
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
@@ -159,7 +158,6 @@ impl Takeover {
     }
 
     /// The same takeovers, which wait for those of `other`, and let them wait.
-    #[doc(hidden)]
     pub fn sharing_broker_id(self, other: &Self) -> Self {
         Self {
             broker_id_lock: Arc::clone(&other.broker_id_lock),
@@ -168,7 +166,6 @@ impl Takeover {
     }
 
     /// The id with which truemirror registers.
-    #[doc(hidden)]
     pub const fn broker_id(&self) -> BrokerId {
         BrokerId(self.config.broker_id)
     }
@@ -316,7 +313,6 @@ impl Takeover {
     /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the
     /// tiering of each topic.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn check_uploads(
         &self,
         cuts: &[Cut],
@@ -355,7 +351,6 @@ impl Takeover {
     /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a
     /// partition, and again before its election.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn cut_if<'a>(
         &'a self,
         cuts: &[Cut],

@@ -39,7 +39,6 @@ impl Takeover {
     /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome
     /// for each load, in their order, after the partitions are given back. After an error the log
     /// can have a part of its load.
-    #[doc(hidden)]
     pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
@@ -58,7 +57,6 @@ impl Takeover {
     /// Gives back all partitions that name our broker id, and removes its registration. Registers
     /// first, so it cannot disturb a living process. Does not register if it finds nothing to do.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;

@@ -268,7 +268,7 @@ impl Request {
 
         for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
             let ends = ends_by_partition.remove(&name).transpose();
-            let Some(ends) = ends.map_err(Unreadable)? else {
+            let Some(ends) = ends? else {
                 continue;
             };
             let written = ends.log_start.max(*stopped_end)..ends.high_watermark;
@@ -374,8 +374,7 @@ impl Request {
             _ => return strict,
         };
 
-        let at_source = self.sides.compaction(Side::Source).await;
-        let is_compacted_now = at_source.map_err(Unreadable)?.is_some();
+        let is_compacted_now = self.sides.compaction(Side::Source).await?.is_some();
         let compacted_below = self.sides.compacted_below(is_compacted_now);
         if mismatch_offset >= compacted_below {
             return strict;
@@ -425,8 +424,8 @@ impl Request {
 
         // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
         // count.
-        let logs = Uncompared::read(&self.sides, self.common).await;
-        let first_own_offset = logs.map_err(Unreadable)?.own_from().await?;
+        let logs = Uncompared::read(&self.sides, self.common).await?;
+        let first_own_offset = logs.own_from().await?;
         Ok(first_own_offset.map(|offset| AlignFailure::NotCopied {
             offset,
             source_start,
@@ -684,7 +683,7 @@ impl Request {
 /// at the first offset. A way back may have copied the records without a history that this mirror
 /// can read.
 async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignError> {
-    let ends = sides.ends(Side::Source).await.map_err(Unreadable)?;
+    let ends = sides.ends(Side::Source).await?;
     if ends.high_watermark < written.end {
         return Ok(true);
     }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
@@ -27,14 +26,14 @@ pub struct Ends {
     pub last_stable: i64,
 }
 
-/// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as
-/// long as the patience of `options`.
+/// The ends of every partition, or why they are unknown. Retries retriable errors, for as long as
+/// the patience of `options`.
 #[truemirror_host::boxed]
 pub async fn read_ends(
     cluster: &Cluster,
     partitions: &[TopicPartition],
     options: &VerifyOptions,
-) -> HashMap<TopicPartition, Result<Ends, String>> {
+) -> HashMap<TopicPartition, Result<Ends, EndsError>> {
     let deadline = Instant::now() + options.patience;
     let kinds = [LogStart, HighWatermark, LastStable];
     let ends = LogEnds::new(cluster, Lane::Control, options.request_timeout, kinds);
@@ -52,7 +51,7 @@ pub async fn read_ends(
                 high_watermark,
                 last_stable,
             });
-            ends_by_partition.insert(partition, ends.map_err(|error| chain(&error).to_string()));
+            ends_by_partition.insert(partition, ends);
         }
 
         let pause = Backoff::default().pause(attempt, random());

@@ -18,7 +18,6 @@ use super::{BothTopics, VerifyOptions};
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `common` has the
     /// history of all partitions of the topic.
-    #[doc(hidden)]
     pub async fn foresee(
         self,
         key: &MirrorPartition,
@@ -35,7 +34,7 @@ impl BothTopics<'_> {
         };
         let end = match self.sides(partition, options).ends(Side::Destination).await {
             Ok(ends) => ends.high_watermark,
-            Err(reason) => return Alignment::Unavailable(reason),
+            Err(error) => return Alignment::Unavailable(error.to_string()),
         };
 
         let index = usize::try_from(partition.partition).ok();

@@ -36,8 +36,10 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::admin::{AdminError, describe_configs, effective};
+use truemirror_kafka::admin::{AdminError, Refusal, describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
+use truemirror_kafka::network::errors::ConnectError;
+use truemirror_kafka::offsets::log_ends::EndsError;
 
 pub use self::ends::{Ends, read_ends};
 use self::guarantees::Guarantees;
@@ -139,22 +141,6 @@ pub enum VerifyError {
     Part(#[from] JoinError),
 }
 
-/// Compares every topic for which `wanted` is true, up to the ends that both sides have at the
-/// start. Internal topics are left out.
-///
-/// # Errors
-/// If a cluster does not list its topics. Errors of one partition are in its report.
-pub async fn verify(
-    source: &Cluster,
-    destination: &Cluster,
-    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
-    options: &VerifyOptions,
-    progress: &Arc<Progress>,
-) -> Result<VerifyReport, VerifyError> {
-    let unknown = |_: &TopicPartition, _| PartitionHistory::default();
-    verify_with_history(source, destination, wanted, &unknown, options, progress).await
-}
-
 /// The facts about a partition that only the state topics have.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionHistory {
@@ -165,14 +151,20 @@ pub struct PartitionHistory {
 
 /// The history of a partition, by the ids of its source topic and its destination topic.
 pub type HistoryOf<'a> =
-    &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> PartitionHistory + Send + Sync);
+    &'a (dyn Fn(&TopicPartition, BySide<TopicId>) -> PartitionHistory + Send + Sync);
 
-/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an
+/// Compares every topic for which `is_selected` is true, up to the ends that both sides have at the
+/// start. Internal topics are left out.
+///
+/// By the `history`, aborted transactions and retention of a time when the destination was an
 /// ordinary topic are no difference, nor are the holes of an earlier compaction.
-pub async fn verify_with_history(
+///
+/// # Errors
+/// If a cluster does not list its topics. Errors of one partition are in its report.
+pub async fn verify(
     source: &Cluster,
     destination: &Cluster,
-    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+    is_selected: &(dyn Fn(&str) -> bool + Send + Sync),
     history: HistoryOf<'_>,
     options: &VerifyOptions,
     progress: &Arc<Progress>,
@@ -182,8 +174,8 @@ pub async fn verify_with_history(
         source.refresh(Topics::All),
         destination.refresh(Topics::All)
     )?;
-    let source_topics = selected_topics(&source_topics, wanted);
-    let destination_topics = selected_topics(&destination_topics, wanted);
+    let source_topics = selected_topics(&source_topics, is_selected);
+    let destination_topics = selected_topics(&destination_topics, is_selected);
 
     let common_topics: Vec<Arc<str>> = source_topics
         .keys()
@@ -230,7 +222,11 @@ pub async fn verify_with_history(
             source_id: source_topic.topic_id,
             destination_id: destination_topic.topic_id,
         };
-        let history = history(partition, (topics.source_id, topics.destination_id));
+        let ids = BySide {
+            source: topics.source_id,
+            destination: topics.destination_id,
+        };
+        let history = history(partition, ids);
         let sides = topics
             .sides(partition, *options)
             .once_compacted_below(history.compacted_below);
@@ -279,11 +275,11 @@ type TopicsByName<'a> = BTreeMap<Arc<str>, &'a TopicMetadata>;
 
 fn selected_topics<'a>(
     metadata: &'a Metadata,
-    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+    is_selected: &(dyn Fn(&str) -> bool + Send + Sync),
 ) -> TopicsByName<'a> {
     let topics = metadata.topics.iter();
     topics
-        .filter(|(name, topic)| !topic.is_internal && wanted(name))
+        .filter(|(name, topic)| !topic.is_internal && is_selected(name))
         .map(|(name, topic)| (Arc::clone(name), topic))
         .collect()
 }
@@ -305,7 +301,7 @@ fn partitions_of(topics: &TopicsByName<'_>, names: &[Arc<str>]) -> Vec<TopicPart
     partitions
 }
 
-type EndsByPartition = HashMap<TopicPartition, Result<Ends, String>>;
+type EndsByPartition = HashMap<TopicPartition, Result<Ends, EndsError>>;
 
 /// The ends of both logs, or the report of a partition that cannot be compared.
 fn both_ends(
@@ -327,11 +323,11 @@ fn both_ends(
         }),
         (Some(_), None) => Err(different("the destination does not have the partition")),
         (None, _) => Err(different("only the destination has the partition")),
-        (Some(Err(reason)), _) => Err(report(Outcome::Unreadable {
-            reason: format!("source: {reason}"),
+        (Some(Err(error)), _) => Err(report(Outcome::Unreadable {
+            reason: format!("source: {}", chain(error)),
         })),
-        (_, Some(Err(reason))) => Err(report(Outcome::Unreadable {
-            reason: format!("destination: {reason}"),
+        (_, Some(Err(error))) => Err(report(Outcome::Unreadable {
+            reason: format!("destination: {}", chain(error)),
         })),
     }
 }
@@ -361,17 +357,28 @@ async fn compacted_topics(
     (compacted, notes)
 }
 
-/// Adds the topics that `cluster` compacts. The error is a message.
+/// Why a cluster does not show the configs of topics.
+#[derive(Debug, thiserror::Error)]
+enum ConfigsError {
+    #[error("{}", chain(.0))]
+    Connect(ConnectError),
+    #[error("{}", chain(.0))]
+    Request(AdminError),
+    #[error("{topic}: {refusal}")]
+    Refused { topic: Arc<str>, refusal: Refusal },
+}
+
+/// Adds the topics that `cluster` compacts.
 async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
     compacted: &mut BTreeMap<Arc<str>, Guarantees>,
-) -> Result<(), String> {
+) -> Result<(), ConfigsError> {
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let connection = connection.map_err(ConfigsError::Connect)?;
     let responses = describe_configs(&connection, names, options.request_timeout).await;
-    let responses = responses.map_err(|error| chain(&AdminError::from(error)).to_string())?;
+    let responses = responses.map_err(|error| ConfigsError::Request(error.into()))?;
 
     let mut refused = None;
     for (topic, configs) in responses {
@@ -383,7 +390,7 @@ async fn add_compacted(
                     compacted.insert(topic, Guarantees::of(&effective(&configs)));
                 }
             }
-            Err(refusal) => refused = Some(format!("{topic}: {refusal}")),
+            Err(refusal) => refused = Some(ConfigsError::Refused { topic, refusal }),
         }
     }
     refused.map_or(Ok(()), Err)

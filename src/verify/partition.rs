@@ -154,7 +154,8 @@ impl PartitionCheck {
                             self.source_ends = ends.source;
                             self.destination_ends = ends.destination;
                         }
-                        Err(reason) => {
+                        Err(error) => {
+                            let reason = error.to_string();
                             report.outcome = Outcome::Unreadable { reason };
                             break report;
                         }

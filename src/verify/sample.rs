@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
@@ -21,10 +21,10 @@ pub struct Sample {
     pub destination: Cluster,
     /// The partition.
     pub partition: TopicPartition,
-    /// The topic's id at the source.
-    pub source_topic_id: TopicId,
-    /// The topic's id at the destination.
-    pub destination_topic_id: TopicId,
+    /// The ids of the topic and of its copy.
+    pub topic_ids: BySide<TopicId>,
+    /// What the state topics know: the destination may have been an ordinary topic before.
+    pub history: PartitionHistory,
     /// The offsets.
     pub offsets: LogRange,
     /// How to read.
@@ -33,25 +33,20 @@ pub struct Sample {
 
 impl Sample {
     /// Compares these offsets, as far as both logs have them. An error becomes the outcome.
-    pub async fn compare(self) -> PartitionReport {
-        self.compare_with_history(PartitionHistory::default()).await
-    }
-
-    /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
-    pub async fn compare_with_history(self, history: PartitionHistory) -> PartitionReport {
+    pub async fn compare(self) -> PartitionReport {
         let both = BothTopics {
             source: &self.source,
             destination: &self.destination,
-            source_id: self.source_topic_id,
-            destination_id: self.destination_topic_id,
+            source_id: self.topic_ids.source,
+            destination_id: self.topic_ids.destination,
         };
         let sides = both.sides(&self.partition, self.options);
-        let sides = sides.once_compacted_below(history.compacted_below);
+        let sides = sides.once_compacted_below(self.history.compacted_below);
         let ends = match sides.both_ends().await {
             Ok(ends) => ends,
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 return PartitionReport::new(&self.partition, Outcome::Unreadable { reason });
             }
         };
@@ -59,7 +54,7 @@ impl Sample {
         let job = PartitionCheck {
             progress: Arc::default(),
             sample: Some(self.offsets),
-            common: history.common,
+            common: self.history.common,
             compacted_below: 0,
             guarantees: Guarantees::default(),
             source_ends: ends.source,

@@ -5,17 +5,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 
 use super::bounds::TIMEOUT;
 use super::ends::{Ends, read_ends};
 use super::guarantees::Guarantees;
-use super::{VerifyOptions, add_compacted};
+use super::{ConfigsError, VerifyOptions, add_compacted};
 
 /// A log that could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,17 @@ impl Unread {
     }
 }
 
+/// Why the ends of a log, or its compaction, are unknown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SideError {
+    #[error("no answer")]
+    NoResponse,
+    #[error("{side}: {}", chain(.error))]
+    Ends { side: Side, error: EndsError },
+    #[error("the {side} does not say whether the topic is compacted: {error}")]
+    Compaction { side: Side, error: ConfigsError },
+}
+
 /// One topic at both clusters.
 #[derive(Clone, Copy, Debug)]
 pub struct BothTopics<'a> {
@@ -53,7 +66,6 @@ pub struct BothTopics<'a> {
 
 impl BothTopics<'_> {
     /// Both logs of one partition.
-    #[doc(hidden)]
     pub fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
         let log = |cluster, id| {
             let mut log = Log::new(cluster, partition, id).with_timeout(options.request_timeout);
@@ -71,7 +83,6 @@ impl BothTopics<'_> {
 
     /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated
     /// later.
-    #[doc(hidden)]
     pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
         let options = VerifyOptions {
             request_timeout: timeout.min(TIMEOUT),
@@ -169,7 +180,7 @@ impl Sides {
 
     /// The ends at the source and at the destination. Reads the destination first: a mirror at work
     /// then never seems to be ahead.
-    pub(super) async fn both_ends(&self) -> Result<BySide<Ends>, String> {
+    pub(super) async fn both_ends(&self) -> Result<BySide<Ends>, SideError> {
         let destination = self.ends(Side::Destination).await?;
         let source = self.ends(Side::Source).await?;
         Ok(BySide {
@@ -178,29 +189,23 @@ impl Sides {
         })
     }
 
-    pub(super) async fn ends(&self, side: Side) -> Result<Ends, String> {
+    pub(super) async fn ends(&self, side: Side) -> Result<Ends, SideError> {
         let names = [self.partition().clone()];
         let ends_by_partition = read_ends(&self.log(side).cluster, &names, &self.options).await;
-        let ends = ends_by_partition.into_values().next().ok_or("no answer")?;
-        ends.map_err(|reason| format!("{side}: {reason}"))
+        let ends = ends_by_partition
+            .into_values()
+            .next()
+            .ok_or(SideError::NoResponse)?;
+        ends.map_err(|error| SideError::Ends { side, error })
     }
 
     /// `None` if this side does not compact the topic.
-    pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, String> {
+    pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, SideError> {
         let topics = [Arc::clone(&self.partition().topic)];
         let mut compacted = BTreeMap::new();
-        match add_compacted(
-            &self.log(side).cluster,
-            &topics,
-            &self.options,
-            &mut compacted,
-        )
-        .await
-        {
-            Ok(()) => Ok(compacted.into_values().next()),
-            Err(error) => Err(format!(
-                "the {side} does not say whether the topic is compacted: {error}"
-            )),
-        }
+        let cluster = &self.log(side).cluster;
+        let added = add_compacted(cluster, &topics, &self.options, &mut compacted).await;
+        added.map_err(|error| SideError::Compaction { side, error })?;
+        Ok(compacted.into_values().next())
     }
 }

@@ -9,16 +9,15 @@ use std::sync::Arc;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::{COMPARED_OFFSETS, CommonRecords};
 use truemirror_domain::side::Side;
-use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::records::reader::{ReadError, TransientError};
 use truemirror_kafka::records::tail::proof_start;
 
-use super::VerifyOptions;
 use super::cleaned::Beginning;
 use super::comparison::{Comparison, Rules};
 use super::guarantees::Guarantees;
-use super::sides::{BothTopics, Sides, Unread};
+use super::sides::{SideError, Sides, Unread};
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
 use super::zip::ZipReader;
 
@@ -68,42 +67,21 @@ impl From<Unread> for NoSurplus {
     }
 }
 
-impl BothTopics<'_> {
-    /// Compares both logs of a partition, and returns the end that only the destination has. `None`
-    /// if it has none. Does not read the records that are `common`, except for the last ones. Reads
-    /// a compacted log as a whole.
-    ///
-    /// # Errors
-    /// See [`NoSurplus`].
-    pub async fn surplus(
-        self,
-        partition: &TopicPartition,
-        common: CommonRecords,
-        options: VerifyOptions,
-    ) -> Result<Option<Surplus>, NoSurplus> {
-        self.sides(partition, options).surplus(common).await
-    }
-
-    /// The first offset at which the destination can have a record that the source never had; the
-    /// end of its log if it has none.
-    ///
-    /// # Errors
-    /// See [`NoSurplus`].
-    pub async fn own_from(
-        self,
-        partition: &TopicPartition,
-        common: CommonRecords,
-        options: VerifyOptions,
-    ) -> Result<i64, NoSurplus> {
-        self.sides(partition, options).own_from(common).await
+impl From<SideError> for NoSurplus {
+    fn from(error: SideError) -> Self {
+        Self::new(error.to_string())
     }
 }
 
 impl Sides {
-    /// See [`BothTopics::surplus`].
+    /// Compares both logs, and returns the end that only the destination has. `None` if it has
+    /// none. Does not read the records that are `common`, except for the last ones. Reads a
+    /// compacted log as a whole.
+    ///
+    /// # Errors
+    /// See [`NoSurplus`].
     pub async fn surplus(&self, common: CommonRecords) -> Result<Option<Surplus>, NoSurplus> {
-        let logs = Uncompared::read(self, common).await;
-        let logs = logs.map_err(NoSurplus::new)?;
+        let logs = Uncompared::read(self, common).await?;
 
         let surplus = match search(&logs).await {
             Ok(surplus) => surplus,
@@ -123,10 +101,14 @@ impl Sides {
         Ok(Some(Surplus { from, ..surplus }))
     }
 
-    /// See [`BothTopics::own_from`].
+    /// The first offset at which the destination can have a record that the source never had; the
+    /// end of its log if it has none.
+    ///
+    /// # Errors
+    /// See [`NoSurplus`].
     pub async fn own_from(&self, common: CommonRecords) -> Result<i64, NoSurplus> {
-        let logs = Uncompared::read(self, common).await;
-        Ok(search(&logs.map_err(NoSurplus::new)?).await?.own_from)
+        let logs = Uncompared::read(self, common).await?;
+        Ok(search(&logs).await?.own_from)
     }
 }
 
@@ -351,9 +333,8 @@ struct Cleaning {
 }
 
 async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
-    let guarantees_at = async |side| logs.sides.compaction(side).await.map_err(NoSurplus::new);
-    let source = guarantees_at(Side::Source).await?;
-    let destination = guarantees_at(Side::Destination).await?;
+    let source = logs.sides.compaction(Side::Source).await?;
+    let destination = logs.sides.compaction(Side::Destination).await?;
     let compacted_below = logs.sides.compacted_below(source.is_some());
 
     // The configs of an earlier compaction are unknown, so it guarantees nothing.

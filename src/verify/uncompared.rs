@@ -14,7 +14,7 @@ use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;
-use super::sides::{Sides, Unread};
+use super::sides::{SideError, Sides, Unread};
 
 /// True if the source has got other records at these offsets since a stopped turn copied them. The
 /// destination has `removed` the offsets.
@@ -80,7 +80,7 @@ pub(super) struct Uncompared<'a> {
 
 impl<'a> Uncompared<'a> {
     /// Reads the ends of both logs.
-    pub(super) async fn read(sides: &'a Sides, common: CommonRecords) -> Result<Self, String> {
+    pub(super) async fn read(sides: &'a Sides, common: CommonRecords) -> Result<Self, SideError> {
         let BySide {
             source,
             destination,

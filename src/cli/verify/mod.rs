@@ -15,7 +15,7 @@ use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
-use truemirror_domain::types::TopicPartition;
+use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
 use truemirror_preflight::mirrors::{Endpoint, UnknownMirror, selected};
@@ -24,7 +24,6 @@ use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_verify::{
     PartitionHistory, Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport,
-    verify_with_history,
 };
 
 /// Refresh interval of the progress bar.
@@ -172,16 +171,13 @@ async fn verify_mirror(
         here: &here,
         there: there.as_ref().zip(cluster_id.as_ref()),
     };
-    let history = |partition: &TopicPartition, ids| {
-        let common = earlier.renewed(partition, ids, CommonRecords::default());
-        let (source, destination) = ids;
-        let notes = earlier.compaction_notes(
-            &partition.topic,
-            BySide {
-                source,
-                destination,
-            },
+    let history = |partition: &TopicPartition, ids: BySide<TopicId>| {
+        let common = earlier.renewed(
+            partition,
+            (ids.source, ids.destination),
+            CommonRecords::default(),
         );
+        let notes = earlier.compaction_notes(&partition.topic, ids);
         PartitionHistory {
             common,
             compacted_below: notes.compacted_below(partition.partition, common),
@@ -189,7 +185,7 @@ async fn verify_mirror(
     };
 
     let progress = Arc::new(Progress::default());
-    let work = verify_with_history(
+    let work = truemirror_verify::verify(
         &source,
         destination,
         &is_selected,

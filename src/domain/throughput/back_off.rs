@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::other_producers::{Looks, Producers};
+use super::other_producers::Producers;
 
 /// The size of a request at full speed. Brokers collect the memory of larger requests at a higher
 /// cost.
@@ -55,8 +55,6 @@ pub struct BackOff {
     /// The sum of the pauses that were too short for a timer.
     owed: Duration,
     producers: Producers,
-    /// Only for the deprecated methods.
-    looks: Looks,
 }
 
 impl BackOff {
@@ -90,7 +88,6 @@ impl BackOff {
     }
 
     /// Notes the producers that can feel the load of the broker.
-    #[doc(hidden)]
     pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,
@@ -100,20 +97,6 @@ impl BackOff {
             Producers::Present | Producers::Possible => {}
         }
         self.producers = producers;
-    }
-
-    /// True if a look for other producers is due. The look then counts as begun.
-    #[deprecated(note = "a mirror looks once for all of its lanes")]
-    pub fn begin_look(&mut self, now: Duration) -> bool {
-        self.looks.begin(now)
-    }
-
-    /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that
-    /// are not mirrored.
-    #[deprecated(note = "a mirror looks once for all of its lanes")]
-    pub fn looked(&mut self, others_end: i64, now: Duration) {
-        self.looks.ended(others_end, false, now);
-        self.beside(self.looks.found());
     }
 
     /// The bytes of backlog for the next request; 0 if the backlog must wait.

@@ -252,20 +252,6 @@ pub(crate) async fn alter_configs<'r>(
     Ok(results.collect())
 }
 
-/// Like `alter_topic_configs`, for one topic.
-///
-/// # Errors
-/// See [`AdminError`].
-#[truemirror_host::boxed]
-pub async fn incremental_alter_configs(
-    connection: &Connection,
-    topic: &Arc<str>,
-    changes: &[ConfigChange],
-    timeout: Duration,
-) -> Result<(), AdminError> {
-    alter_topic(connection, topic, changes, AlterMode::Apply, timeout).await
-}
-
 /// Checks whether the broker would make these changes. Changes nothing.
 pub async fn validate_topic_configs(
     connection: &Connection,
@@ -273,18 +259,9 @@ pub async fn validate_topic_configs(
     changes: &[ConfigChange],
     timeout: Duration,
 ) -> Result<(), AdminError> {
-    alter_topic(connection, topic, changes, AlterMode::ValidateOnly, timeout).await
-}
-
-async fn alter_topic(
-    connection: &Connection,
-    topic: &Arc<str>,
-    changes: &[ConfigChange],
-    mode: AlterMode,
-    timeout: Duration,
-) -> Result<(), AdminError> {
     const API: &str = "IncrementalAlterConfigs";
     let resources = [(topic, changes)];
+    let mode = AlterMode::ValidateOnly;
     let mut results = alter_configs(connection, TOPIC, resources, mode, timeout).await?;
 
     let response = results.remove(topic).ok_or_else(|| left_out(API, topic))?;

@@ -21,8 +21,8 @@ use truemirror_wire::api::admin::text;
 pub(crate) use self::configs::{AlterMode, alter_configs};
 pub use self::configs::{
     ConfigEntry, ConfigSource, Configs, alter_topic_configs, describe, describe_broker_configs,
-    describe_configs, describe_some_configs, effective, incremental_alter_configs, to_be_copied,
-    topic_configs, validate_topic_configs,
+    describe_configs, describe_some_configs, effective, to_be_copied, topic_configs,
+    validate_topic_configs,
 };
 pub use self::errors::{AdminError, Refusal, passes};
 pub(crate) use self::errors::{ensure_accepted, left_out, outcome};

@@ -132,8 +132,8 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
         source: cx.parts.source.clone(),
         destination: cx.parts.destination.clone(),
         partition: partition.name().clone(),
-        source_topic_id: partition.source_topic_id(),
-        destination_topic_id: partition.destination_topic_id(),
+        topic_ids: partition.topic_ids(),
+        history: partition.history(cx),
         offsets: LogRange {
             start: offsets.start,
             end: offsets.end,
@@ -150,7 +150,7 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
     // decompressed and compared.
     let mut task = JoinSet::new();
     let tag = partition.tag();
-    task.spawn(sample.compare_with_history(partition.history(cx)));
+    task.spawn(sample.compare());
     effects.send(async move {
         let report = task.join_next().await.and_then(Result::ok);
         Response::Verified {

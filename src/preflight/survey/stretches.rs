@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::{Kind, Sample, Stretch};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -15,6 +16,7 @@ use truemirror_domain::topics::desired::tombstones_kept;
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::{describe_broker_configs, effective};
+use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
 use truemirror_verify::{Ends, VerifyOptions, read_ends};
@@ -64,7 +66,7 @@ pub(super) struct Stretches {
     pub(super) unsampled: Vec<Arc<str>>,
 }
 
-type EndsOf = HashMap<TopicPartition, Result<Ends, String>>;
+type EndsOf = HashMap<TopicPartition, Result<Ends, EndsError>>;
 
 /// Reads the ends of all partitions of `topics`, and samples of their records. The copies of
 /// `deleted` topics begin again.
@@ -298,13 +300,14 @@ fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<Surv
     let mut silent = BTreeMap::new();
     for (ends, connected) in [(copies, pair.destination), (sources, pair.source)] {
         for (name, result) in ends {
-            if let Err(message) = result {
-                silent.insert(name, (message, &connected.tools));
+            if let Err(error) = result {
+                silent.insert(name, (error, &connected.tools));
             }
         }
     }
 
-    let (name, (message, tools)) = silent.first_key_value()?;
+    let (name, (error, tools)) = silent.first_key_value()?;
+    let message = chain(*error);
     Some(SurveyError::new(
         format!(
             "cannot read the ends of the logs of {} partitions, such as {name}: {message}",
