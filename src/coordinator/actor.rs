@@ -20,10 +20,10 @@ use super::model::ReadModel;
 
 /// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a
 /// producer one day after its last record by default.
-const REPEAT_AFTER: Duration = Duration::from_secs(4 * 60 * 60);
+const COORDINATOR_RECORD_INTERVAL: Duration = Duration::from_secs(4 * 60 * 60);
 
-/// Maximum number of requests in one batch.
-const TOGETHER: usize = 256;
+/// Maximum number of decisions that share one draft.
+const DECISIONS_PER_DRAFT: usize = 256;
 
 /// Pauses between failed loads.
 const RETRIES: Backoff = Backoff {
@@ -44,13 +44,13 @@ const LEASE_PAUSE: Duration = Duration::from_millis(100);
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
 pub(super) type Reply = Box<dyn FnOnce() + Send>;
 
-/// One request: changes a draft and returns the response. If the job is dropped, its caller gets an
-/// error and retries.
+/// One request: changes a draft and returns the response. If the decision is dropped, its caller
+/// gets an error and retries.
 pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
 /// The coordinating process.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
+pub(super) struct ProcessIdentity {
     pub(super) sidecar: Arc<str>,
     pub(super) incarnation: Arc<str>,
     pub(super) address: Arc<str>,
@@ -58,21 +58,21 @@ pub(super) struct Identity {
 
 pub(super) struct Actor {
     pub(super) index: i32,
-    pub(super) identity: Identity,
+    pub(super) identity: ProcessIdentity,
     pub(super) log: StateLog,
-    /// Has the states of an earlier, deleted state topic.
+    /// Keeps the states of an earlier, deleted state topic, from which a new log is restored.
     pub(super) model: ReadModel,
-    pub(super) jobs: mpsc::Receiver<Decision>,
+    pub(super) decisions: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
     /// The right to decide. It expires without contact to the group, because another process may
     /// have taken over. It never returns to this actor, whose states may be out of date by then.
     pub(super) may_decide: Box<dyn Fn() -> bool + Send>,
     /// Called with true after a load, and with false before a reload.
-    pub(super) loaded: Box<dyn Fn(bool) + Send>,
+    pub(super) report_loaded: Box<dyn Fn(bool) + Send>,
 }
 
 impl Actor {
-    /// Runs until `stop`. Drops jobs while it loads, so that their callers retry.
+    /// Runs until `stop`. Drops decisions while it loads, so that their callers retry.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut failures = 0_u32;
         let mut has_served = false;
@@ -80,9 +80,10 @@ impl Actor {
         loop {
             let loaded = tokio::select! {
                 () = stop.cancelled() => return,
-                loaded = load(&mut self.log, &mut self.jobs) => loaded,
+                loaded = load(&mut self.log, &mut self.decisions) => loaded,
             };
             let outcome = match loaded {
+                // Another process has written its coordinator record since this actor last served.
                 Ok(shard) if has_served && self.other_coordinator(&shard).is_some() => {
                     has_served = false;
                     debug!(
@@ -91,7 +92,7 @@ impl Actor {
                     );
                     tokio::select! {
                         () = stop.cancelled() => return,
-                        () = refuse(&mut self.jobs, DEPOSED_PAUSE) => continue,
+                        () = refuse(&mut self.decisions, DEPOSED_PAUSE) => continue,
                     }
                 }
                 Ok(mut shard) => {
@@ -100,7 +101,7 @@ impl Actor {
                 }
                 Err(error) => Err(error),
             };
-            (self.loaded)(false);
+            (self.report_loaded)(false);
 
             match outcome {
                 Ok(()) => return,
@@ -142,11 +143,12 @@ impl Actor {
             );
         }
 
-        // The record of a former coordinator would depose the present one.
+        // This process may have lost the partition together with its lease. Its coordinator record
+        // would then depose the new coordinator, so it writes none without a lease.
         while !(self.may_decide)() {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                () = refuse(&mut self.jobs, LEASE_PAUSE) => {}
+                () = refuse(&mut self.decisions, LEASE_PAUSE) => {}
             }
         }
 
@@ -159,37 +161,37 @@ impl Actor {
             keys = shard.len(),
             "state partition loaded"
         );
-        (self.loaded)(true);
+        (self.report_loaded)(true);
 
-        let mut repeat_at = Instant::now() + REPEAT_AFTER;
-        let mut jobs = Vec::new();
+        let mut repeat_at = Instant::now() + COORDINATOR_RECORD_INTERVAL;
+        let mut decisions = Vec::new();
         loop {
             let received = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                count = self.jobs.recv_many(&mut jobs, TOGETHER) => {
+                count = self.decisions.recv_many(&mut decisions, DECISIONS_PER_DRAFT) => {
                     if count == 0 {
                         return Ok(());
                     }
-                    Some(std::mem::take(&mut jobs))
+                    Some(std::mem::take(&mut decisions))
                 }
                 () = sleep_until(repeat_at) => None,
             };
 
             match received {
-                // Drop the jobs, so that their callers retry.
+                // Dropping is safe: nothing was decided or written, and the callers retry.
                 Some(_) if !(self.may_decide)() => {
                     debug!(
                         partition = self.index,
                         "no contact to the consumer group, refusing state changes"
                     );
                 }
-                Some(jobs) => self.run_jobs(shard, jobs).await?,
+                Some(decisions) => self.decide_and_append(shard, decisions).await?,
                 None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
                 None => {
                     let record = self.coordinator_record();
                     self.log.append(shard, record).await?;
-                    repeat_at = Instant::now() + REPEAT_AFTER;
+                    repeat_at = Instant::now() + COORDINATOR_RECORD_INTERVAL;
                 }
             }
         }
@@ -216,10 +218,17 @@ impl Actor {
         self.log.append(shard, records).await
     }
 
-    /// Decides all `jobs` on one draft, appends its records, and only then responds.
-    async fn run_jobs(&mut self, shard: &mut Shard, jobs: Vec<Decision>) -> Result<(), LogError> {
+    /// Decides all `decisions` on one draft, appends its records, and only then responds.
+    async fn decide_and_append(
+        &mut self,
+        shard: &mut Shard,
+        decisions: Vec<Decision>,
+    ) -> Result<(), LogError> {
         let mut draft = Draft::new(shard);
-        let replies: Vec<Reply> = jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
+        let replies: Vec<Reply> = decisions
+            .into_iter()
+            .map(|Decision(decide)| decide(&mut draft))
+            .collect();
         let records = draft.finish();
 
         if !records.is_empty() {
@@ -262,26 +271,29 @@ impl Actor {
     }
 }
 
-/// Loads the log, and drops jobs in the meantime.
-async fn load(log: &mut StateLog, jobs: &mut mpsc::Receiver<Decision>) -> Result<Shard, LogError> {
+/// Loads the log, and drops decisions in the meantime.
+async fn load(
+    log: &mut StateLog,
+    decisions: &mut mpsc::Receiver<Decision>,
+) -> Result<Shard, LogError> {
     let loading = log.load();
     tokio::pin!(loading);
     loop {
         tokio::select! {
             biased;
             loaded = &mut loading => return loaded,
-            Some(_dropped) = jobs.recv() => {}
+            Some(_dropped) = decisions.recv() => {}
         }
     }
 }
 
-/// Drops jobs for the time of `pause`.
-async fn refuse(jobs: &mut mpsc::Receiver<Decision>, pause: Duration) {
+/// Drops decisions for the time of `pause`.
+async fn refuse(decisions: &mut mpsc::Receiver<Decision>, pause: Duration) {
     let until = Instant::now() + pause;
     loop {
         tokio::select! {
             () = sleep_until(until) => return,
-            Some(_dropped) = jobs.recv() => {}
+            Some(_dropped) = decisions.recv() => {}
         }
     }
 }

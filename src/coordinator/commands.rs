@@ -12,7 +12,7 @@ impl ReadModel {
     /// The records of a mirror that has a pair.
     #[doc(hidden)]
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
-        let commands = self.at_home(mirror, |shard| {
+        let commands = self.with_mirror_shard(mirror, |shard| {
             let of_mirror = shard
                 .commands()
                 .iter()
@@ -28,7 +28,8 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = Scope::Topic(Arc::clone(topic)).of(mirror);
-        let commands = self.at_home(mirror, |shard| shard.commands().get(&key).copied())??;
+        let commands =
+            self.with_mirror_shard(mirror, |shard| shard.commands().get(&key).copied())??;
         self.topic(mirror, topic)
             .filter(|record| commands.holds(record))
     }

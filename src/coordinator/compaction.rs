@@ -9,8 +9,8 @@ use truemirror_domain::types::TopicId;
 
 use super::{Earlier, ReadModel};
 
-/// The notes that `mirror` goes by for the topics with these ids. `here` is the state topic of its
-/// destination, `there` that of its source.
+/// The notes that tell `mirror` which holes compaction has made in the topics with these ids.
+/// `here` is the state topic of its destination, `there` that of its source.
 pub fn compaction_notes(
     mirror: &Arc<str>,
     here: &ReadModel,
@@ -68,7 +68,7 @@ mod tests {
         let model = ReadModel::default();
         model.begin(1);
         let records = (0..).zip(draft.finish()).collect();
-        model.take(0, records, 9, true);
+        model.apply_records(0, records, 9, true);
         model
     }
 

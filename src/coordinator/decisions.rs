@@ -34,6 +34,9 @@ pub struct FillTopic {
 /// Makes an async method of [`Handle`] of each function. The method takes the arguments behind
 /// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
 /// process coordinates the mirror.
+///
+/// An actor responds only while it has the lease, and after its appends. So a response, also to a
+/// mere read, "gives the right" to act: this process was the coordinator at that moment.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*
@@ -94,8 +97,8 @@ decisions! {
         draft.forget_topic(mirror, &topic)
     }
 
-    /// Records the values that `stop` sets back for held configs, each topic independently. True if
-    /// the topic is held now. See `Draft::renew_restored`.
+/// Records the values that `stop` sets back for held configs, each topic independently. The
+/// result says for each topic whether it is held. See `Draft::renew_restored`.
     fn renew_restored(
         draft,
         mirror: Arc<str>,
@@ -178,7 +181,8 @@ decisions! {
         draft.leave_topic(mirror, &topic)
     }
 
-    /// Ends the wait of stops for new partitions. See `Draft::end_additions`.
+/// Ends the wait of stops for new partitions. The flag of a topic says that the mirror has
+/// created or accepted its copy. See `Draft::end_additions`.
     #[doc(hidden)]
     fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
         for (topic, exists) in &topics {
@@ -291,7 +295,8 @@ decisions! {
         }
     }
 
-    /// Ends each topic whose record is still at its state epoch.
+/// Marks topics as ended, so that the coordinators remove their records. Skips a topic whose
+/// record has another state epoch than the given one: the caller has judged an older record.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
@@ -302,7 +307,7 @@ decisions! {
         }
     }
 
-    /// The current record. The response gives the right to decide by it.
+/// The current record of the mirror's switch. The response gives the right to decide by it.
     #[doc(hidden)]
     fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
         draft.switch(mirror).cloned()

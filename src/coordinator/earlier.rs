@@ -14,7 +14,7 @@ use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::ReadModel;
 
-/// The state topics of both clusters.
+/// The state topics of both clusters, which say what earlier mirrors did with a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Earlier<'a> {
     /// The mirror that is to copy the topic.
@@ -25,11 +25,11 @@ pub struct Earlier<'a> {
     pub there: Option<(&'a ReadModel, &'a Arc<str>)>,
 }
 
-/// The turns in which mirrors have copied the partitions of a topic.
+/// The turns in which mirrors have copied the partitions of a topic, by the state topics.
 #[derive(Debug, Default)]
-struct Turns {
+struct RecordedTurns {
     by_partition: BTreeMap<i32, Vec<AuthoredTurn>>,
-    /// Stands for partitions without a recorded turn, if the topic as a whole had one.
+    /// Stands in for a partition without a recorded turn, if the records of the whole topic show one.
     of_topic: Option<AuthoredTurn>,
 }
 
@@ -57,12 +57,12 @@ impl Earlier<'_> {
         };
         let mut turns = self.find_turns(topic, ids, 0..partitions);
         (0..partitions)
-            .map(|index| self.newest(&mut turns, topic, index))
+            .map(|index| self.common_records(&mut turns, topic, index))
             .collect()
     }
 
-    /// Brings `known` up to date with the state topic of the destination. Keeps a turn of the
-    /// other direction.
+    /// Brings the `known` common records of a partition up to date with the state topic of the
+    /// destination. Keeps a known turn of the other direction, which only the source has recorded.
     pub fn renewed(
         &self,
         partition: &TopicPartition,
@@ -82,35 +82,49 @@ impl Earlier<'_> {
             fact.author == Author::Reverse && ids_of(&fact.history) == ids.reversed()
         });
         turns.by_partition.entry(index).or_default().extend(reverse);
-        self.newest(&mut turns, topic, index)
+        self.common_records(&mut turns, topic, index)
     }
 
-    fn newest(&self, turns: &mut Turns, topic: &Arc<str>, index: i32) -> CommonRecords {
-        let mut facts = turns.by_partition.remove(&index).unwrap_or_default();
-        if facts.is_empty() {
-            facts.extend(turns.of_topic);
+    /// The common records of one partition, by its newest turn. Takes its turns out of `turns`.
+    fn common_records(
+        &self,
+        turns: &mut RecordedTurns,
+        topic: &Arc<str>,
+        index: i32,
+    ) -> CommonRecords {
+        let mut candidates = turns.by_partition.remove(&index).unwrap_or_default();
+        if candidates.is_empty() {
+            candidates.extend(turns.of_topic);
         }
 
         let key = MirrorPartition::new(self.mirror, topic, index);
-        let of_other_direction = facts
+        let of_other_direction = candidates
             .iter_mut()
             .filter(|fact| fact.author == Author::Reverse);
         for AuthoredTurn { history, .. } in of_other_direction {
-            let first = self.there.map_or(0, |(there, _)| {
+            let copy_start = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
             });
-            // A late start that has copied no record depends on no epoch of the original.
-            if first > 0 && history.copied_end <= first {
+            // A copy that started late and never got a record shares no record with the original. So
+            // no leader epoch of the original can contradict it, and the highest epoch stands for any.
+            if copy_start > 0 && history.copied_end <= copy_start {
                 history.source_epoch = LeaderEpoch(i32::MAX);
             }
         }
 
         let state = self.here.partition(&key).unwrap_or_default();
-        CommonRecords::of(facts).with_state(&state)
+        CommonRecords::of(candidates).with_state(&state)
     }
 
-    fn find_turns(&self, topic: &Arc<str>, ids: BySide<TopicId>, partitions: Range<i32>) -> Turns {
-        let mut turns = Turns::default();
+    /// The turns of all mirrors, in both directions, between the topics with these ids.
+    fn find_turns(
+        &self,
+        topic: &Arc<str>,
+        ids: BySide<TopicId>,
+        partitions: Range<i32>,
+    ) -> RecordedTurns {
+        let mut turns = RecordedTurns::default();
+        // Without ids, a recorded turn could be about any earlier topic of this name.
         if ids.source.is_zero() || ids.destination.is_zero() {
             return turns;
         }
@@ -118,6 +132,7 @@ impl Earlier<'_> {
         let mut mirrors = self.here.mirrors();
         // The record of a new mirror can come after those of its partitions.
         mirrors.entry(Arc::clone(self.mirror)).or_default();
+
         let author_of = |mirror: Option<&Arc<str>>| {
             if mirror == Some(self.mirror) {
                 Author::Itself
@@ -144,9 +159,9 @@ impl Earlier<'_> {
     }
 }
 
-impl Turns {
-    /// Adds the turns in one state topic that copied `ids.source` to `ids.destination`. `author_of`
-    /// gets `None` for a deleted mirror.
+impl RecordedTurns {
+    /// Adds the turns in one state topic that copied `ids.source` to `ids.destination`. The
+    /// argument of `author_of` is the name of a mirror, or `None` for a deleted mirror.
     fn add(
         &mut self,
         model: &ReadModel,
@@ -157,15 +172,15 @@ impl Turns {
         author_of: impl Fn(Option<&Arc<str>>) -> Author,
     ) {
         let id_pair = (ids.source, ids.destination);
-        let mut add = |index, history: History, author| {
+        let mut add_turn = |index, history: History, author| {
             if ids_of(&history) == ids && partitions.contains(&index) {
                 let facts = self.by_partition.entry(index).or_default();
                 facts.push(AuthoredTurn { history, author });
             }
         };
 
-        // The author of a turn that relates both topics, even without a history of the partition.
-        let mut related = None;
+        // The author of a turn that has left no history of a partition, only a record of the topic.
+        let mut topic_author = None;
         for mirror in mirrors {
             let author = author_of(Some(&mirror));
             let record = model.topic(&mirror, topic);
@@ -173,11 +188,11 @@ impl Turns {
             let has_copied = record
                 .as_ref()
                 .is_some_and(|record| record.source_topic_id == ids.source);
-            // A stopped copy of a third topic also counts: it can be the end of a chain that began
-            // at the other one.
+            // A stopped copy of a third topic counts too: that topic can itself be a copy of
+            // `ids.source`, so both logs can have common records.
             let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
             if (has_copied || is_stopped) && author != Author::Itself {
-                related = Some(author);
+                topic_author = Some(author);
             }
 
             for index in partitions.clone() {
@@ -189,30 +204,31 @@ impl Turns {
                 }
                 let Some(history) = history else { continue };
 
-                // The mirror's own stopped copy of an earlier source topic has its producer ids,
-                // but is no copy of this source.
+                // This mirror has stopped a copy of an earlier source topic. Its records there have the
+                // mirror's producer ids, but are no copies of the present source. So they count as
+                // the work of another mirror.
                 let copied = ids_of(&history);
                 let is_of_earlier_source =
                     copied.source != ids.source && copied.destination == ids.destination;
                 if author == Author::Itself && history.log_end.is_some() && is_of_earlier_source {
-                    related = related.or(Some(Author::Another));
+                    topic_author = topic_author.or(Some(Author::Another));
                 }
-                add(index, history, author);
+                add_turn(index, history, author);
             }
         }
 
         for stopped in model.stopped_topics(topic) {
             if stopped.destination_topic_id == ids.destination {
-                related = Some(author_of(None));
+                topic_author = Some(author_of(None));
             }
             for (index, history) in stopped.histories {
-                add(index, history, author_of(None));
+                add_turn(index, history, author_of(None));
             }
         }
 
         let history = History::unknown(id_pair);
-        let related = related.map(|author| AuthoredTurn { history, author });
-        self.of_topic = related.or(self.of_topic);
+        let of_topic = topic_author.map(|author| AuthoredTurn { history, author });
+        self.of_topic = of_topic.or(self.of_topic);
     }
 }
 
@@ -246,7 +262,7 @@ mod tests {
             change(&mut draft);
             for record in draft.into_records() {
                 self.shard.apply(0, record.clone());
-                self.model.take(0, vec![(0, record)], 1, true);
+                self.model.apply_records(0, vec![(0, record)], 1, true);
             }
         }
 

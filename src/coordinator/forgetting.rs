@@ -49,48 +49,52 @@ impl Coordinators {
         marked
     }
 
-    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `since` has
+    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `first_seen` has
     /// the time at which this process first saw each mark. True while a mark exists.
     pub(super) fn forget_marked(
         &self,
         own: &BTreeSet<i32>,
-        since: &mut BTreeMap<Marked, Instant>,
+        first_seen: &mut BTreeMap<Marked, Instant>,
     ) -> bool {
         let marks = self.marked();
-        since.retain(|marked, _| marks.contains(marked));
+        first_seen.retain(|marked, _| marks.contains(marked));
 
         for marked in marks {
-            let seen_at = since.entry(marked.clone()).or_insert_with(Instant::now);
+            let seen_at = first_seen
+                .entry(marked.clone())
+                .or_insert_with(Instant::now);
             if seen_at.elapsed() >= FORGET_PAUSE {
                 self.forget(&marked, own);
             }
         }
-        !since.is_empty()
+        !first_seen.is_empty()
     }
 
     /// Queues the removal at our `own` state partitions. The state partition with the mark comes
-    /// last, so the mark stays until all other records are gone.
+    /// last, so the mark stays until all other records are gone, and a successor continues after a
+    /// crash. Only records of the state topic are removed, never a topic or its data.
     fn forget(&self, marked: &Marked, own: &BTreeSet<i32>) {
         let (Marked::Mirror(mirror) | Marked::Topic(NoteKey { mirror, .. })) = marked;
-        let home = route::of_mirror(mirror, self.parts.topic.partitions);
+        let mark_partition = route::of_mirror(mirror, self.parts.topic.partitions);
         let mut due = self.model.shards_where(|shard| marked.is_in(shard));
-        due.remove(&home);
+        due.remove(&mark_partition);
         if due.is_empty() {
-            due.insert(home);
+            due.insert(mark_partition);
         }
 
         let shards = self.shards.borrow();
         for shard in due.intersection(own).filter_map(|index| shards.get(index)) {
             let marked = marked.clone();
-            let job = Decision(Box::new(move |draft| {
+            let removal = Decision(Box::new(move |draft| {
                 match &marked {
                     Marked::Mirror(mirror) => draft.forget_mirror(mirror),
                     Marked::Topic(note) => draft.forget_ended(note),
                 }
+                // Nobody waits for a reply.
                 Box::new(|| {})
             }));
             // If the queue is full, the next call retries.
-            let _sent = shard.jobs.try_send(job);
+            let _sent = shard.decisions.try_send(removal);
         }
     }
 }

@@ -9,12 +9,12 @@ use truemirror_domain::types::TopicId;
 
 use super::model::ReadModel;
 
-/// The stopped topics of a mirror whose groups wait for their last offsets, each with the
-/// partitions that are not recorded as STOPPED.
+/// The stopped topics of a mirror that wait for the last copy of their group offsets.
 #[derive(Debug)]
 pub struct LastRounds {
+    /// By topic: the partitions that are not recorded as STOPPED.
     unstopped: BTreeMap<Arc<str>, BTreeSet<i32>>,
-    /// The topics whose leader epochs rise first.
+    /// The topics that first wait for elections which raise their leader epochs.
     raising: BTreeSet<Arc<str>>,
 }
 
@@ -28,8 +28,8 @@ impl LastRounds {
         }
     }
 
-    /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic
-    /// is STOPPED, so a topic never looks like that before their offsets are there.
+    /// True if a STOPPED partition is shown as STOPPING. Operators start consumers once all
+    /// partitions of a topic show STOPPED, so that must not happen before the offsets are copied.
     pub fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
         let is_last =
             |unstopped: &BTreeSet<i32>| unstopped.is_empty() || unstopped.contains(&partition);
@@ -70,8 +70,8 @@ impl ReadModel {
         }
     }
 
-    /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster
-    /// then, or can have.
+    /// True if a mirror has copied into the topic with this id. Groups may then have moved to this
+    /// cluster, and may have commits of their own here.
     #[doc(hidden)]
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self

@@ -30,7 +30,8 @@ use super::upstream::read_to_end;
 /// Time limit of a call to another process. The caller retries later.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a state was neither read nor written. All reasons are temporary: retry after a pause.
+/// Why a state was not read, or a write was not confirmed. All reasons are temporary: retry after a
+/// pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// The state partition is loading, or the outcome of its last append is unknown.
@@ -55,11 +56,12 @@ pub type WriteResponse = Result<Result<i32, Refusal>, Unavailable>;
 pub type ReadResponse =
     Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
 
-/// One state partition of ours.
+/// The way to the actor of a state partition that this process coordinates.
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
-    pub(super) jobs: mpsc::Sender<Decision>,
-    /// Its actor's [`Membership::gaps`](truemirror_kafka::membership::Membership::gaps).
+    pub(super) decisions: mpsc::Sender<Decision>,
+    /// The number of [gaps](truemirror_kafka::membership::Membership::gaps) in the membership when
+    /// the actor started. After a further gap, another process may have coordinated the partition.
     pub(super) gaps: u64,
 }
 
@@ -131,36 +133,38 @@ impl Handle {
             .count()
     }
 
-    /// Runs `act` in the actor of a state partition of this process. `shard_index` gets the number
-    /// of state partitions.
+    /// Runs `act` in the actor of a state partition of this process. `shard_index` chooses the
+    /// state partition, given the number of state partitions.
     pub(super) async fn submit<T: Send + 'static>(
         &self,
         shard_index: impl FnOnce(i32) -> i32 + Send,
         act: impl FnOnce(&mut Draft<'_>) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        let count = self.model.partitions();
-        if count == 0 {
+        let shard_count = self.model.partitions();
+        if shard_count == 0 {
             return Err(Unavailable::NoCoordinator);
         }
-        let jobs = {
+        let decisions = {
             let shards = self.shards.borrow();
             let shard = shards
-                .get(&shard_index(count))
+                .get(&shard_index(shard_count))
                 .ok_or(Unavailable::NoCoordinator)?;
-            shard.jobs.clone()
+            shard.decisions.clone()
         };
 
         let (response, receiver) = oneshot::channel();
-        let job = Decision(Box::new(move |draft| {
+        let decision = Decision(Box::new(move |draft| {
             let outcome = act(draft);
             Box::new(move || {
                 let _caller_gone = response.send(outcome);
             })
         }));
-        jobs.try_send(job).map_err(|error| match error {
+
+        decisions.try_send(decision).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Unavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
         })?;
+        // The actor drops a decision while it loads or has no lease, and after a failed append.
         receiver.await.map_err(|_| Unavailable::Loading)
     }
 
@@ -178,7 +182,7 @@ impl Handle {
     }
 
     /// The address of the coordinator of a state partition, if it is another process.
-    pub(super) fn elsewhere(&self, shard_index: i32) -> Option<Address> {
+    pub(super) fn other_coordinator(&self, shard_index: i32) -> Option<Address> {
         let value = self.model.coordinator(shard_index)?;
         if value.incarnation == self.incarnation {
             return None;
@@ -193,11 +197,11 @@ impl Handle {
 
     /// True if this process coordinates the mirror as a whole.
     pub fn coordinates(&self, mirror: &str) -> bool {
-        self.is_home(mirror, &self.loaded.borrow())
+        self.has_mirror_record(mirror, &self.loaded.borrow())
     }
 
-    /// True if the record of the mirror belongs to one of these state partitions.
-    fn is_home(&self, mirror: &str, shard_indexes: &BTreeSet<i32>) -> bool {
+    /// True if the record of the mirror is in one of these state partitions.
+    fn has_mirror_record(&self, mirror: &str, shard_indexes: &BTreeSet<i32>) -> bool {
         let count = self.model.partitions();
         count > 0 && shard_indexes.contains(&route::of_mirror(mirror, count))
     }
@@ -211,7 +215,8 @@ impl Handle {
         elsewhere: impl Future<Output = T>,
     ) -> T {
         let mut loaded = self.watch_loaded();
-        let coordinated = loaded.wait_for(|loaded| self.is_home(mirror, loaded));
+        let coordinated = loaded.wait_for(|loaded| self.has_mirror_record(mirror, loaded));
+
         tokio::select! {
             biased;
             Ok(_) = coordinated => {}
@@ -232,7 +237,7 @@ impl Handle {
             return None;
         }
 
-        let address = self.elsewhere(shard_index)?;
+        let address = self.other_coordinator(shard_index)?;
         let response = self.peers.call(&address, request, PEER_TIMEOUT).await;
         Some(response.map_err(|error| {
             debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
@@ -240,8 +245,8 @@ impl Handle {
         }))
     }
 
-    /// Changes the desired state of topics, each independently. True if the state is new. See
-    /// [`Draft::change_topic`].
+    /// Changes the desired state of topics, each independently. The result says for each topic
+    /// whether its desired state is new. See [`Draft::change_topic`].
     pub async fn change_topics(
         &self,
         mirror: Arc<str>,
@@ -256,7 +261,7 @@ impl Handle {
 
     /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read
     /// model. The model lags behind the log, so this changes nothing and fails as loading if the
-    /// log has a stopped topic that `is_missed`.
+    /// log has a stopped topic that the selection lacks, as `is_missed` tells by its name.
     #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
@@ -291,15 +296,15 @@ impl Handle {
         mirror: Arc<str>,
         dry_run: bool,
     ) -> Result<Result<(), Refusal>, Unavailable> {
-        let acls = self.model.copied_acls(&mirror).len();
+        let copied_acls = self.model.copied_acls(&mirror).len();
         let outcome = self
             .decide(&mirror, move |draft, mirror| {
                 draft.delete_mirror(mirror, dry_run)
             })
             .await;
 
-        if acls > 0 && !dry_run && outcome == Ok(Ok(())) {
-            info!(%mirror, acls, "mirror deleted; its copied ACLs stay at the destination");
+        if copied_acls > 0 && !dry_run && outcome == Ok(Ok(())) {
+            info!(%mirror, acls = copied_acls, "mirror deleted; its copied ACLs stay at the destination");
         }
         outcome
     }
@@ -324,7 +329,7 @@ impl Handle {
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "only tests call this code")]
 impl Handle {
-    /// Where nobody coordinates anything.
+    /// The handle of a process that coordinates nothing and has read nothing.
     #[doc(hidden)]
     pub fn of_nobody(metrics: Metrics) -> Self {
         Self {
@@ -340,7 +345,8 @@ impl Handle {
         }
     }
 
-    /// Of a process that has read this in a state topic of one partition, and coordinates nothing.
+    /// The handle of a process that has read these records in a state topic of one partition, and
+    /// coordinates nothing.
     #[doc(hidden)]
     pub fn of_reader(records: Vec<StateRecord>) -> Self {
         let handle = Self::of_nobody(Metrics::new("0").unwrap());
@@ -349,12 +355,12 @@ impl Handle {
         handle
     }
 
-    /// The process reads on.
+    /// Applies further records to the read model.
     #[doc(hidden)]
     pub fn read_on(&self, records: Vec<StateRecord>) {
         let records: Vec<_> = (self.model.end(0)..).zip(records).collect();
         let end = records.last().map_or(0, |(offset, _)| offset + 1);
-        self.model.take(0, records, end, true);
+        self.model.apply_records(0, records, end, true);
     }
 }
 

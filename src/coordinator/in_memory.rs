@@ -29,41 +29,51 @@ struct Inner {
     tasks: TaskTracker,
 }
 
+/// What happens to one request to the state topic.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestFate {
+    pub delay: Duration,
+    pub is_carried_out: bool,
+    /// The caller gets the response of a request that is carried out.
+    pub is_answered: bool,
+}
+
 /// The state topic.
 #[derive(Clone, Debug, Default)]
 pub struct InMemory(Arc<Mutex<Inner>>);
 
 impl InMemory {
-    /// The handle of one more process. `fate` says of each request how long it takes, whether it is
-    /// carried out, and whether that is answered.
+    /// The handle of one more process. `next_fate` is called once for each of its requests.
     pub fn handle(
         &self,
         metrics: Metrics,
-        mut fate: impl FnMut() -> (Duration, bool, bool) + Send + 'static,
+        mut next_fate: impl FnMut() -> RequestFate + Send + 'static,
     ) -> Handle {
-        let (jobs, mut queue) = mpsc::channel::<Decision>(64);
-        let shards = BTreeMap::from([(0, ShardHandle { jobs, gaps: 0 })]);
+        let (decisions, mut queue) = mpsc::channel::<Decision>(64);
+        let shards = BTreeMap::from([(0, ShardHandle { decisions, gaps: 0 })]);
         let handle = Handle {
             shards: watch::Sender::new(Arc::new(shards)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),
             membership: self.0.lock().unwrap().membership.subscribe(),
             ..Handle::of_nobody(metrics)
         };
+
         handle.model.begin(1);
         let mut inner = self.0.lock().unwrap();
         let known: Vec<_> = (0..).zip(inner.log.iter().cloned()).collect();
         let end = i64::try_from(known.len()).unwrap();
-        handle.model.take(0, known, end, true);
+        handle.model.apply_records(0, known, end, true);
         inner.readers.push(handle.model.clone());
+
         let states = self.clone();
         inner.tasks.spawn(async move {
-            while let Some(job) = queue.recv().await {
-                let (pause, is_done, is_answered) = fate();
-                sleep(pause).await;
-                if is_done {
-                    let response = states.carry_out(job);
-                    if is_answered {
-                        response();
+            while let Some(decision) = queue.recv().await {
+                let fate = next_fate();
+                sleep(fate.delay).await;
+                if fate.is_carried_out {
+                    let reply = states.carry_out(decision);
+                    if fate.is_answered {
+                        reply();
                     }
                 }
             }
@@ -83,18 +93,19 @@ impl InMemory {
         self.0.lock().unwrap().membership.borrow().generation
     }
 
-    fn carry_out(&self, job: Decision) -> super::actor::Reply {
+    fn carry_out(&self, decision: Decision) -> super::actor::Reply {
         let mut inner = self.0.lock().unwrap();
         let mut draft = Draft::new(&inner.shard);
-        let response = (job.0)(&mut draft);
+        let reply = (decision.0)(&mut draft);
+
         for record in draft.into_records() {
             let offset = i64::try_from(inner.log.len()).unwrap();
             inner.shard.apply(offset, record.clone());
             for reader in &inner.readers {
-                reader.take(0, vec![(offset, record.clone())], offset + 1, true);
+                reader.apply_records(0, vec![(offset, record.clone())], offset + 1, true);
             }
             inner.log.push(record);
         }
-        response
+        reply
     }
 }

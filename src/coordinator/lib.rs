@@ -81,7 +81,7 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 
-use self::actor::{Actor, Decision, Identity};
+use self::actor::{Actor, Decision, ProcessIdentity};
 pub use self::compaction::compaction_notes;
 pub use self::decisions::FillTopic;
 pub use self::earlier::Earlier;
@@ -90,7 +90,7 @@ pub use self::groups::LastRounds;
 pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
 use self::handle::{ShardHandle, StateTopicPlace};
 #[cfg(any(test, feature = "testing"))]
-pub use self::in_memory::InMemory;
+pub use self::in_memory::{InMemory, RequestFate};
 pub use self::listings::Listings;
 use self::log::StateLog;
 pub use self::model::{Deletion, ReadModel};
@@ -106,7 +106,7 @@ pub use self::upstream::Upstream;
 pub use self::writable::{NoResponse, Unwritable};
 
 /// Maximum number of requests that wait for one state partition.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 
 /// At a stop, appends have this time to finish.
 const STOP_GRACE: Duration = Duration::from_millis(2_500);
@@ -182,7 +182,7 @@ impl fmt::Debug for CoordinatorParts {
 
 /// Why the coordination ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ended {
+enum CoordinationEnd {
     Stopped,
     TopicLost,
 }
@@ -239,7 +239,7 @@ impl Coordinators {
                 id = self.prepare(&ids) => id,
                 never = self.release_until_topic_exists() => match never {},
             };
-            if ids.found(id) {
+            if ids.replace_current(id) {
                 self.model.begin(self.parts.topic.partitions);
             }
             if lost_id.is_some() {
@@ -249,7 +249,7 @@ impl Coordinators {
                 );
             }
 
-            if self.coordinate(id, &ids, &stop).await == Ended::Stopped {
+            if self.coordinate(id, &ids, &stop).await == CoordinationEnd::Stopped {
                 return;
             }
             if lost_id.replace(id) != Some(id) {
@@ -264,7 +264,12 @@ impl Coordinators {
     }
 
     /// Follows the topic with this id and coordinates, until `stop` or until the topic is deleted.
-    async fn coordinate(&self, id: TopicId, ids: &TopicIds, stop: &CancellationToken) -> Ended {
+    async fn coordinate(
+        &self,
+        id: TopicId,
+        ids: &TopicIds,
+        stop: &CancellationToken,
+    ) -> CoordinationEnd {
         let stop_tasks = stop.child_token();
         let tail = Tail {
             cluster: self.parts.cluster.clone(),
@@ -277,62 +282,62 @@ impl Coordinators {
         let mut following = JoinSet::new();
         following.spawn(tail.run(stop_tasks.clone()));
 
-        let lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
-        tokio::pin!(lost);
-        let reported = self.log_loaded();
-        tokio::pin!(reported);
+        let topic_lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
+        tokio::pin!(topic_lost);
+        let logging = self.log_loaded();
+        tokio::pin!(logging);
 
         let mut actors: JoinSet<i32> = JoinSet::new();
         let mut running: BTreeMap<i32, CancellationToken> = BTreeMap::new();
         let mut membership = self.parts.group.membership();
         let mut changes = self.model.watch();
         let mut check_at = None;
-        let mut marked = BTreeMap::new();
+        let mut mark_seen_at = BTreeMap::new();
 
         let ended = loop {
             let current = Arc::clone(&membership.borrow_and_update());
             self.reconcile_actors(id, &current, &mut running, &mut actors, &stop_tasks);
             self.release_revoked(&current, &running);
             tokio::select! {
-                () = stop.cancelled() => break Ended::Stopped,
-                () = &mut lost => break Ended::TopicLost,
-                never = &mut reported => match never {},
+                () = stop.cancelled() => break CoordinationEnd::Stopped,
+                () = &mut topic_lost => break CoordinationEnd::TopicLost,
+                never = &mut logging => match never {},
                 Ok(()) = membership.changed() => {}
                 // If this process still has the state partition, the next pass of the loop starts
                 // another actor.
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
-                Ok(()) = changes.changed(), if check_at.is_none() => {
-                    check_at = Some(Instant::now() + FORGET_PAUSE);
+                Ok(()) = changes.changed(), if forget_at.is_none() => {
+                    forget_at = Some(Instant::now() + FORGET_PAUSE);
                 }
-                () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
-                    let again = self.forget_marked(&current.state, &mut marked);
-                    check_at = again.then(|| Instant::now() + FORGET_PAUSE);
+                () = sleep_until(forget_at.unwrap_or_else(Instant::now)), if forget_at.is_some() => {
+                    let has_marks = self.forget_marked(&current.state, &mut mark_seen_at);
+                    forget_at = has_marks.then(|| Instant::now() + FORGET_PAUSE);
                 }
             }
         };
 
         stop_tasks.cancel();
         match ended {
-            Ended::Stopped => {
+            CoordinationEnd::Stopped => {
                 self.shards.send_replace(Arc::default());
             }
             // Keep the handles: our state partitions count as loading.
-            Ended::TopicLost => {
+            CoordinationEnd::TopicLost => {
                 self.loaded.send_replace(BTreeSet::new());
             }
         }
 
-        let ends = async {
+        let tasks_ended = async {
             while actors.join_next().await.is_some() {}
             while following.join_next().await.is_some() {}
         };
-        if ended == Ended::Stopped {
+        if ended == CoordinationEnd::Stopped {
             // After this time the next coordinator finds the outcome of the append in the log.
-            timeout(STOP_GRACE, ends).await.ok();
+            timeout(STOP_GRACE, tasks_ended).await.ok();
         } else {
-            ends.await;
+            tasks_ended.await;
         }
         ended
     }
@@ -405,15 +410,15 @@ impl Coordinators {
                 continue;
             }
             let stop_actor = stop.child_token();
-            let (jobs, queue) = mpsc::channel(QUEUE);
-            shards.insert(*index, ShardHandle { jobs, gaps });
+            let (decisions, queue) = mpsc::channel(QUEUE_CAPACITY);
+            shards.insert(*index, ShardHandle { decisions, gaps });
             running.insert(*index, stop_actor.clone());
             let index = *index;
             let actor = self.actor(id, index, queue, gaps);
             let loaded = self.loaded.clone();
             actors.spawn(async move {
                 let work = actor.run(stop_actor.clone());
-                until_ended(index, work, &loaded, &stop_actor).await;
+                run_catching_panic(index, work, &loaded, &stop_actor).await;
                 index
             });
         }
@@ -421,14 +426,21 @@ impl Coordinators {
         self.shards.send_replace(Arc::new(shards));
     }
 
-    fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Decision>, gaps: u64) -> Actor {
+    fn actor(
+        &self,
+        id: TopicId,
+        index: i32,
+        decisions: mpsc::Receiver<Decision>,
+        gaps: u64,
+    ) -> Actor {
         let parts = &self.parts;
         let partition = TopicPartition::of(&parts.topic.name, index);
         let loaded = self.loaded.clone();
         let group = parts.group.clone();
+
         Actor {
             index,
-            identity: Identity {
+            identity: ProcessIdentity {
                 sidecar: Arc::clone(&parts.sidecar),
                 incarnation: Arc::clone(&parts.incarnation),
                 address: Arc::clone(&parts.address),
@@ -441,13 +453,13 @@ impl Coordinators {
                 parts.metrics.clone(),
             ),
             model: self.model.clone(),
-            jobs,
+            decisions,
             wall_clock_ms: parts.wall_clock_ms,
-            // Keep this order: after a gap, the membership shows the gap before the lease returns.
+            // The lease is read first: after a gap, the membership shows the gap before the lease returns.
             may_decide: Box::new(move || {
                 group.lease().may_decide() && group.membership().borrow().gaps == gaps
             }),
-            loaded: Box::new(move |is_loaded| {
+            report_loaded: Box::new(move |is_loaded| {
                 loaded.send_if_modified(|indexes| {
                     if is_loaded {
                         indexes.insert(index)
@@ -516,7 +528,7 @@ fn log_unusable(topic: &str, fault: &StateTopicError, message: &str) {
 
 /// Runs an actor. After a panic it logs an ERROR, marks the state partition as not loaded, and
 /// delays the next actor.
-async fn until_ended(
+async fn run_catching_panic(
     index: i32,
     work: impl Future<Output = ()>,
     loaded: &watch::Sender<BTreeSet<i32>>,
@@ -546,19 +558,19 @@ mod tests {
     async fn a_state_partition_whose_actor_panics_is_not_loaded() {
         let loaded = watch::Sender::new([0, 1].into());
         let stop = CancellationToken::new();
-        let ended = until_ended(0, async { panic!("as a test wants it") }, &loaded, &stop);
+        let ended = run_catching_panic(0, async { panic!("as a test wants it") }, &loaded, &stop);
         ended.await;
         assert_eq!(*loaded.borrow(), [1].into());
     }
     use truemirror_domain::side::Side;
     use truemirror_kafka::cluster::ClusterOptions;
-    use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
+    use truemirror_kafka::membership::{GroupMember, GroupOptions, ProcessIdentity};
 
     #[tokio::test]
     async fn after_a_gap_a_state_partition_that_is_still_ours_is_coordinated_anew() {
         let options = ClusterOptions::new(Side::Destination, vec!["127.0.0.1:1".into()]);
         let cluster = Cluster::new(options).unwrap();
-        let identity = Identity {
+        let identity = ProcessIdentity {
             sidecar_id: "s".into(),
             broker_id: None,
             advertised: "h:9".parse().unwrap(),

@@ -25,15 +25,16 @@ use truemirror_wire::state_record::StateRecordError;
 /// larger batch still fits.
 const LOAD_BYTES: i32 = 5 * 1024 * 1024;
 
-/// Maximum bytes of keys and values in one batch, far below the default of `max.message.bytes`.
+/// A batch takes no further record once its keys and values have so many bytes. That is far below
+/// the default of `max.message.bytes`.
 const BATCH_BYTES: usize = 512 * 1024;
 
 /// Time limit of an append. After it the outcome is unknown (KIP-1279:
 /// `mirror.coordinator.write.timeout.ms`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The owner name in producer ids of state partitions.
-const OWNER: &str = "\u{0}state";
+/// The name from which the producer ids of state partitions are derived, in place of a mirror's.
+const PRODUCER_NAME: &str = "\u{0}state";
 
 /// All state partitions of a process have the same clock, so one warning is enough.
 static CLOCK_WARNING: Once = Once::new();
@@ -108,7 +109,7 @@ impl StateLog {
         wall_clock_ms: fn() -> i64,
         metrics: Metrics,
     ) -> Self {
-        let config = AppendConfig::new(producer_id(OWNER, &partition, 0));
+        let config = AppendConfig::new(producer_id(PRODUCER_NAME, &partition, 0));
         Self {
             appender: LogAppender::new(
                 cluster.clone(),
@@ -132,6 +133,8 @@ impl StateLog {
         self.position = 0;
         loop {
             match self.appender.settle().await {
+                // The appender wants the log compared with its source. A state log has no source:
+                // whatever it contains is the truth, so reading it is the whole comparison.
                 Standing::Compare { log_end_offset } => {
                     match self.read(&mut shard, log_end_offset).await {
                         Ok(()) => self.appender.compared(Comparison::Equal),
@@ -144,13 +147,13 @@ impl StateLog {
                 Standing::Ready { cursor } if cursor == self.position => return Ok(shard),
                 // The log has grown since the last read.
                 Standing::Ready { cursor } => self.read(&mut shard, cursor).await?,
-                Standing::Failed(failure) => return Err(self.failed(failure)),
+                Standing::Failed(failure) => return Err(self.append_error(failure)),
             }
         }
     }
 
-    /// Reads from the position up to `end`. Compaction or trimming removed the records below the
-    /// log start.
+    /// Applies the records from the position up to `end` to `shard`. A first read begins at the log
+    /// start, because the records below it do not exist any more.
     async fn read(&mut self, shard: &mut Shard, end: i64) -> Result<(), LogError> {
         if self.position == 0 {
             let start = log_start(&self.cluster, &self.partition, Lane::State).await;
@@ -162,14 +165,16 @@ impl StateLog {
         let mut log = Log::new(&self.cluster, &self.partition, self.topic_id);
         log.options.lane = Lane::State;
         log.options.fetch_bytes = LOAD_BYTES;
-        // Skip aborted records of other programs.
-        let mut reader = log.read(self.position..end, true);
+        // Aborted records can only come from other programs, and are no states.
+        let read_committed = true;
+        let mut reader = log.read(self.position..end, read_committed);
         let unreadable = |source| LogError::Read {
             partition: self.partition.clone(),
             source,
         };
+
         while let Some(batch) = reader.next().await.map_err(unreadable)? {
-            let records = decoded(batch.records, |offset, error| {
+            let records = decode_known(batch.records, |offset, error| {
                 self.report_skipped(offset, &error)
             });
             for (offset, record) in records {
@@ -181,7 +186,7 @@ impl StateLog {
         Ok(())
     }
 
-    fn failed(&self, failure: AppendFailure) -> LogError {
+    fn append_error(&self, failure: AppendFailure) -> LogError {
         let partition = self.partition.clone();
         match failure {
             AppendFailure::Refused { code, .. } => LogError::Refused {
@@ -235,45 +240,20 @@ impl StateLog {
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
-            let mut batch = Vec::new();
-            let mut encoded = Vec::new();
-            let mut size_bytes = 0_usize;
-            while let Some(record) = waiting.next_if(|_| size_bytes < BATCH_BYTES) {
-                let (key, value) = shard_record::encode(&record)?;
-                size_bytes = size_bytes
-                    .saturating_add(key.len())
-                    .saturating_add(value.as_ref().map_or(0, Bytes::len));
-                encoded.push(Record {
-                    offset: 0,
-                    timestamp: -1,
-                    key: Some(key),
-                    value,
-                    headers: Vec::new(),
-                });
-                batch.push(record);
-            }
-
+            let Batch { records, encoded } = next_batch(&mut waiting)?;
             let appended = self.appender.append_now(encoded).await;
             if self.appender.has_wrong_clock() {
-                CLOCK_WARNING.call_once(|| {
-                    warn!(
-                        topic = %self.partition.topic,
-                        "the destination refuses the time of this host (INVALID_TIMESTAMP), so \
-                         truemirror writes its states with other timestamps. Mirroring and \
-                         commands work. Correct the clock: times in the log and in metrics are \
-                         wrong"
-                    );
-                });
+                CLOCK_WARNING.call_once(|| self.warn_about_clock());
             }
 
             match appended {
                 Appended::Yes { base_offset } => {
-                    for (offset, record) in (base_offset..).zip(batch) {
+                    for (offset, record) in (base_offset..).zip(records) {
                         shard.apply(offset, record);
                         self.position = offset.saturating_add(1);
                     }
                 }
-                Appended::Failed(failure) => return Err(self.failed(failure)),
+                Appended::Failed(failure) => return Err(self.append_error(failure)),
                 Appended::Doubt | Appended::Impossible(_) => {
                     return Err(LogError::Doubt {
                         partition: self.partition.clone(),
@@ -283,6 +263,47 @@ impl StateLog {
         }
         Ok(())
     }
+
+    fn warn_about_clock(&self) {
+        warn!(
+            topic = %self.partition.topic,
+            "the destination refuses the time of this host (INVALID_TIMESTAMP), so truemirror \
+             writes its states with other timestamps. Mirroring and commands work. Correct the \
+             clock: times in the log and in metrics are wrong"
+        );
+    }
+}
+
+/// The records of one append, as values and as they go into the log.
+#[derive(Default)]
+struct Batch {
+    records: Vec<ShardRecord>,
+    encoded: Vec<Record>,
+}
+
+/// Takes records from `waiting` until the batch has [`BATCH_BYTES`].
+fn next_batch(waiting: &mut impl Iterator<Item = ShardRecord>) -> Result<Batch, LogError> {
+    let mut batch = Batch::default();
+    let mut size_bytes = 0_usize;
+
+    while size_bytes < BATCH_BYTES
+        && let Some(record) = waiting.next()
+    {
+        let (key, value) = shard_record::encode(&record)?;
+        size_bytes = size_bytes
+            .saturating_add(key.len())
+            .saturating_add(value.as_ref().map_or(0, Bytes::len));
+
+        batch.encoded.push(Record {
+            offset: 0,
+            timestamp: -1,
+            key: Some(key),
+            value,
+            headers: Vec::new(),
+        });
+        batch.records.push(record);
+    }
+    Ok(batch)
 }
 
 /// The log start of a state partition; `None` if its leader does not answer.
@@ -295,9 +316,9 @@ pub(super) async fn log_start(
     ends.of(partition).await.ok().map(|[start]| start)
 }
 
-/// The state records of a batch with their offsets. Passes records that this version cannot read to
-/// `unknown`.
-pub(super) fn decoded(
+/// The state records of a batch with their offsets. Skips the records that this version cannot
+/// read, and passes them to `unknown`: a newer version may have written them during an upgrade.
+pub(super) fn decode_known(
     records: impl IntoIterator<Item = Record>,
     mut unknown: impl FnMut(i64, StateRecordError),
 ) -> impl Iterator<Item = (i64, ShardRecord)> {

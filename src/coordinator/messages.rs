@@ -266,9 +266,11 @@ pub fn write_result(index: i32, response: WriteResponse) -> WriteMirrorStatesPar
     }
 }
 
-/// The write in a request; `None` if the number of the state is unknown.
+/// The write in a request; `None` if the number of the state is unknown. A negative number stands
+/// for an absent value, except for -1 in `retry_attempt` and `gap_from`, where it has a meaning.
 pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite> {
     let state = PartitionState::from_number(partition.state).ok()?;
+
     Some(PartitionWrite {
         state: (state != PartitionState::Unknown).then_some(state),
         expected_state_epoch: (partition.state_epoch >= 0).then_some(partition.state_epoch),

@@ -29,13 +29,13 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
-/// A function, not a closure, so that it cannot hold the model: it runs under the read lock, and a
-/// second read would deadlock with a waiting writer.
+/// Takes a part of a record. It is a function and not a closure, so that it cannot capture the
+/// model: it runs under the read lock, and a second read would deadlock with a waiting writer.
 type Pick<V, T> = fn(&V) -> Option<T>;
 
 /// One state partition as it was read.
 #[derive(Debug, Default)]
-struct Followed {
+struct FollowedShard {
     shard: Shard,
     /// The states of an earlier, deleted topic, until a coordinator has taken over the log of the
     /// new topic.
@@ -48,7 +48,8 @@ struct Followed {
     caught_up: bool,
 }
 
-impl Followed {
+impl FollowedShard {
+    /// The states that readers of the model see.
     fn shown(&self) -> &Shard {
         self.remembered.as_ref().unwrap_or(&self.shard)
     }
@@ -76,13 +77,13 @@ impl Followed {
 }
 
 /// The state partition with this index.
-fn at(shards: &[Followed], index: i32) -> Option<&Followed> {
+fn shard_at(shards: &[FollowedShard], index: i32) -> Option<&FollowedShard> {
     shards.get(usize::try_from(index).ok()?)
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    shards: RwLock<Vec<Followed>>,
+    shards: RwLock<Vec<FollowedShard>>,
     version: watch::Sender<u64>,
 }
 
@@ -97,14 +98,14 @@ pub struct ReadModel {
 }
 
 impl ReadModel {
-    fn read(&self) -> RwLockReadGuard<'_, Vec<Followed>> {
+    fn read(&self) -> RwLockReadGuard<'_, Vec<FollowedShard>> {
         self.inner
             .shards
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Vec<Followed>> {
+    fn write(&self) -> RwLockWriteGuard<'_, Vec<FollowedShard>> {
         self.inner
             .shards
             .write()
@@ -118,6 +119,7 @@ impl ReadModel {
         }
     }
 
+    /// The name under which this state topic has its records of `topic`.
     fn recorded_name(&self, topic: &Arc<str>) -> Arc<str> {
         if self.prefix.is_empty() {
             Arc::clone(topic)
@@ -130,10 +132,10 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
-        let first = NoteKind::LateStart.of(&Arc::default(), &Arc::default());
+        let lowest_key = NoteKind::LateStart.of(&Arc::default(), &Arc::default());
         let notes = shards
             .iter()
-            .flat_map(|followed| followed.shown().notes().range(&first..));
+            .flat_map(|followed| followed.shown().notes().range(&lowest_key..));
         let notes =
             notes.filter(|(key, _)| key.kind == NoteKind::LateStart && key.topic == name.topic);
         notes
@@ -161,21 +163,26 @@ impl ReadModel {
         for followed in shards.iter_mut() {
             followed.begin();
         }
-        shards.resize_with(usize::try_from(partitions).unwrap_or(0), Followed::default);
+        shards.resize_with(
+            usize::try_from(partitions).unwrap_or(0),
+            FollowedShard::default,
+        );
     }
 
     /// The states of an earlier topic that are missing in the log of this partition. See
     /// [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
-        let remembered = at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
+        let remembered =
+            shard_at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
     /// The notes and the records of commands of an earlier topic in this partition.
     pub(super) fn restored_notes(&self, partition: i32) -> Vec<ShardRecord> {
         let shards = self.read();
-        let remembered = at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
+        let remembered =
+            shard_at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
         let Some(remembered) = remembered else {
             return Vec::new();
         };
@@ -188,17 +195,21 @@ impl ReadModel {
         notes.chain(commands).collect()
     }
 
-    /// Reads the state partition of a mirror. The reading runs under the read lock, so it must not
-    /// read the model.
-    pub(super) fn at_home<T>(&self, mirror: &str, read: impl FnOnce(&Shard) -> T) -> Option<T> {
+    /// Calls `read` with the state partition that has the record of a mirror. It runs under the
+    /// read lock, so it must not read the model.
+    pub(super) fn with_mirror_shard<T>(
+        &self,
+        mirror: &str,
+        read: impl FnOnce(&Shard) -> T,
+    ) -> Option<T> {
         let shards = self.read();
         let index = route::of_mirror(mirror, shards.len().try_into().ok()?);
-        Some(read(at(&shards, index)?.shown()))
+        Some(read(shard_at(&shards, index)?.shown()))
     }
 
     #[doc(hidden)]
     pub fn note(&self, key: &NoteKey) -> Option<Note> {
-        self.at_home(&key.mirror, |shard| shard.notes().get(key).cloned())?
+        self.with_mirror_shard(&key.mirror, |shard| shard.notes().get(key).cloned())?
     }
 
     /// The topics of a mirror that have a note of this kind.
@@ -260,7 +271,7 @@ impl ReadModel {
 
     /// Applies the records of one partition. `end` is the next offset, and `caught_up` is true at
     /// the high watermark.
-    pub(super) fn take(
+    pub(super) fn apply_records(
         &self,
         partition: i32,
         records: Vec<(i64, impl Into<ShardRecord>)>,
@@ -289,6 +300,7 @@ impl ReadModel {
                 return;
             }
         }
+
         self.inner
             .version
             .send_modify(|version| *version = version.wrapping_add(1));
@@ -336,13 +348,13 @@ impl ReadModel {
     /// The next offset to be read of a state partition.
     pub fn end(&self, partition: i32) -> i64 {
         let shards = self.read();
-        at(&shards, partition).map_or(0, |followed| followed.end)
+        shard_at(&shards, partition).map_or(0, |followed| followed.end)
     }
 
     fn value(&self, shard_index: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
         let shards = self.read();
         let index = shard_index(i32::try_from(shards.len()).ok()?);
-        at(&shards, index)?.shown().get(key).cloned()
+        shard_at(&shards, index)?.shown().get(key).cloned()
     }
 
     fn of_partition(
@@ -386,7 +398,7 @@ impl ReadModel {
     /// The records that deleted mirrors have left of a topic, one for each state partition at most.
     pub(crate) fn stopped_topics(&self, topic: &Arc<str>) -> Vec<StoppedTopicValue> {
         let shards = self.read();
-        let shards = shards.iter().map(Followed::shown);
+        let shards = shards.iter().map(FollowedShard::shown);
         let left = shards.filter_map(|shard| shard.stopped_topic(&self.recorded_name(topic)));
         left.cloned().collect()
     }
@@ -459,8 +471,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The state partitions that fit. The test runs under the read lock, so it must not read the
-    /// model.
+    /// The indexes of the state partitions for which `fits` is true. It runs under the read lock,
+    /// so it must not read the model.
     pub(super) fn shards_where(&self, fits: impl Fn(&Shard) -> bool) -> BTreeSet<i32> {
         let shards = self.read();
         (0..)
@@ -496,7 +508,7 @@ impl ReadModel {
         mirror: &Arc<str>,
         pick: Pick<TopicValue, T>,
     ) -> BTreeMap<Arc<str>, T> {
-        let picked = self.at_home(mirror, |shard| {
+        let picked = self.with_mirror_shard(mirror, |shard| {
             shard
                 .topics_of(mirror)
                 .filter_map(|(topic, record)| Some((Arc::clone(topic), pick(record)?)))
@@ -538,8 +550,8 @@ impl ReadModel {
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
-    /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both
-    /// began together, the first name.
+    /// Another mirror that has the topic, so that `mirror` must leave it alone. The mirror that
+    /// records a topic first gets it. If both have recorded it, the one with the lower name does.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         let has_record = self.topic(mirror, topic).is_some();
         let others = self.mirrors().into_keys();
@@ -620,12 +632,13 @@ impl ReadModel {
         rules.cloned().collect()
     }
 
-    /// The records of a mirror about groups, while their keys fit.
+    /// The records of a mirror about groups, in the order of their keys, up to the first key that
+    /// does not fit.
     #[doc(hidden)]
     pub fn group_records(
         &self,
         mirror: &Arc<str>,
-        // No closure: see `Pick`.
+        // This is no closure, for the same reason as `Pick`.
         fits: fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let shards = self.read();
@@ -647,7 +660,7 @@ impl ReadModel {
         clusters: BySide<&Cluster>,
     ) -> BTreeMap<Arc<str>, (TopicValue, FillStage)> {
         let shards = self.read();
-        let shards = || shards.iter().map(Followed::shown);
+        let shards = || shards.iter().map(FollowedShard::shown);
         let mut staged: BTreeMap<&Arc<str>, Vec<(&PartitionValue, bool)>> = BTreeMap::new();
         for (key, value) in shards().flat_map(|shard| shard.partitions_of(mirror)) {
             if value.fill_stage.needs_cleaner() {
@@ -704,8 +717,10 @@ impl ReadModel {
 /// starts the mirror after it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Deletion {
+    /// The result of the last look.
     seen: bool,
-    had_before: bool,
+    /// This process has seen the mirror without the mark of a deletion.
+    has_run_mirror: bool,
 }
 
 impl Deletion {
@@ -713,8 +728,8 @@ impl Deletion {
     pub fn look(&mut self, model: &ReadModel, mirror: &Arc<str>) -> bool {
         if model.is_loaded() {
             let deleting = model.mirror(mirror).is_some_and(|value| value.deleting);
-            self.seen = deleting || (self.seen && self.had_before);
-            self.had_before |= !deleting;
+            self.seen = deleting || (self.seen && self.has_run_mirror);
+            self.has_run_mirror |= !deleting;
         }
         self.seen
     }
@@ -726,7 +741,7 @@ impl Deletion {
 
     /// True while this process waits for a deletion that began before its start.
     pub fn is_of_others(&self) -> bool {
-        self.seen && !self.had_before
+        self.seen && !self.has_run_mirror
     }
 }
 
@@ -753,17 +768,17 @@ mod tests {
         let mut before = Deletion::default();
         let mut during = Deletion::default();
         assert!(!during.look(&model, &mirror), "nothing is read yet");
-        model.take(0, vec![(0, record(Some(false)))], 1, true);
+        model.apply_records(0, vec![(0, record(Some(false)))], 1, true);
         assert!(!before.look(&model, &mirror));
-        model.take(0, vec![(1, record(Some(true)))], 2, true);
+        model.apply_records(0, vec![(1, record(Some(true)))], 2, true);
         assert!(before.look(&model, &mirror) && during.look(&model, &mirror));
         assert!(!before.is_of_others() && during.is_of_others());
         assert!(!model.is_deleted("m"), "its states are still there");
-        model.take(0, vec![(2, record(None))], 3, true);
+        model.apply_records(0, vec![(2, record(None))], 3, true);
         assert!(model.is_deleted("m"));
         assert!(before.look(&model, &mirror), "until its next start");
         assert!(!during.look(&model, &mirror) && !during.look(&model, &mirror));
-        model.take(0, vec![(3, record(Some(false)))], 4, true);
+        model.apply_records(0, vec![(3, record(Some(false)))], 4, true);
         assert!(!model.is_deleted("m"), "another process has begun with it");
     }
 
@@ -772,7 +787,7 @@ mod tests {
         let key = StateKey::Mirror { mirror: "m".into() };
         let model = ReadModel::default();
         model.begin(1);
-        model.take(0, vec![(0, StateRecord { key, value: None })], 1, true);
+        model.apply_records(0, vec![(0, StateRecord { key, value: None })], 1, true);
         assert!(!model.is_deleted("m"));
     }
 
@@ -797,7 +812,7 @@ mod tests {
                     destination_topic_id: known,
                 })),
             };
-            model.take(0, vec![(0, record)], 1, true);
+            model.apply_records(0, vec![(0, record)], 1, true);
             let found = model.left_by(&mirror, &topic, Some(there));
             assert_eq!(found.is_some(), is_left, "{known}");
             assert!(model.left_by(&mirror, &topic, None).is_some());
@@ -827,16 +842,16 @@ mod tests {
         );
         model.begin(3);
         assert_eq!(model.unread(), [0, 1, 2]);
-        model.take(
+        model.apply_records(
             1,
             vec![(0, coordinator(Some("a"))), (1, coordinator(Some("b")))],
             2,
             true,
         );
-        model.take(2, vec![(0, coordinator(Some("a")))], 1, false);
+        model.apply_records(2, vec![(0, coordinator(Some("a")))], 1, false);
         assert_eq!((model.unread(), model.keys()), (vec![0, 2], 2));
-        model.take(0, Vec::<(_, ShardRecord)>::new(), 0, true);
-        model.take(2, vec![(1, coordinator(None))], 2, true);
+        model.apply_records(0, Vec::<(_, ShardRecord)>::new(), 0, true);
+        model.apply_records(2, vec![(1, coordinator(None))], 2, true);
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),
             (vec![], 1, true)
@@ -875,7 +890,7 @@ mod tests {
                 let key = StateKey::Topic { mirror, topic };
                 records.extend(desired.map(|_| record(key, StateValue::Topic(value))));
             }
-            model.take(0, (0..).zip(records).collect(), 4, true);
+            model.apply_records(0, (0..).zip(records).collect(), 4, true);
             let rival = |mirror: &str| model.rival(&mirror.into(), &"t".into());
             let found = (rival("a"), rival("b"));
             assert_eq!(
@@ -898,18 +913,18 @@ mod tests {
         let model = ReadModel::default();
         let shown = || model.mirror(&"m".into()).map(|value| value.state_epoch);
         model.begin(1);
-        model.take(0, vec![(0, state(7)), (1, coordinator(Some("a")))], 2, true);
+        model.apply_records(0, vec![(0, state(7)), (1, coordinator(Some("a")))], 2, true);
         assert_eq!(model.restored(0, &Shard::default()), []);
         // The topic is gone twice, the second time before anybody has taken over the one in
         // between.
         for _ in 0..2 {
             model.begin(1);
-            model.take(0, vec![(0, state(1))], 1, true);
+            model.apply_records(0, vec![(0, state(1))], 1, true);
             assert_eq!((shown(), model.end(0)), (Some(7), 1));
             assert_eq!(model.restored(0, &Shard::default()), [state(7)]);
         }
         assert_eq!((model.partitions(), model.is_loaded()), (1, true));
-        model.take(0, vec![(1, state(8)), (2, coordinator(Some("b")))], 3, true);
+        model.apply_records(0, vec![(1, state(8)), (2, coordinator(Some("b")))], 3, true);
         assert_eq!((shown(), model.end(0)), (Some(8), 3));
         assert_eq!(model.restored(0, &Shard::default()), []);
     }

@@ -35,27 +35,29 @@ use super::upstream::Upstream;
 /// The time limit for a fact about the source. A command waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A mirror that has a pair.
+/// A mirror that has a pair, with all that it needs to take a snapshot of both sites.
 #[derive(Debug)]
 pub struct Pairing {
     pub names: Names,
     selector: TopicSelector,
+    /// The state topic of the destination.
     here: ReadModel,
+    /// The state topic of the source.
     upstream: Upstream,
     source: Cluster,
     destination: Cluster,
     /// The source has said that it has no state topic.
-    is_absent: AtomicBool,
-    /// The cluster that clients use at the first start, if the file says it.
+    lacks_state_topic: AtomicBool,
+    /// The cluster that clients use at the first start, if the configuration names it.
     first_active: Direction,
     /// The listings of the last round of this process.
     listings: Mutex<Arc<Listings>>,
-    /// The copies that this process has seen with their held configs. It sets them again if they
-    /// change, so they cannot be released.
+    /// The copies that this process has seen with their held configs. It sets those configs again
+    /// if somebody changes them, so nobody can release these copies by hand.
     held: Mutex<BTreeSet<Arc<str>>>,
     /// Allows one `take_turns` at a time, so that the mirror does not withdraw the claim of a
     /// running command.
-    pub(super) takes: Semaphore,
+    pub(super) turn_permit: Semaphore,
 }
 
 impl Pairing {
@@ -91,11 +93,11 @@ impl Pairing {
             upstream: upstream.clone(),
             source: clusters.source.clone(),
             destination: clusters.destination.clone(),
-            is_absent: AtomicBool::new(false),
+            lacks_state_topic: AtomicBool::new(false),
             first_active,
             listings: Mutex::default(),
             held: Mutex::default(),
-            takes: Semaphore::new(1),
+            turn_permit: Semaphore::new(1),
         })
     }
 
@@ -111,11 +113,11 @@ impl Pairing {
             upstream,
             source: self.destination.clone(),
             destination: self.source.clone(),
-            is_absent: AtomicBool::new(false),
+            lacks_state_topic: AtomicBool::new(false),
             first_active: self.first_active.reversed(),
             listings: Mutex::default(),
             held: Mutex::default(),
-            takes: Semaphore::new(1),
+            turn_permit: Semaphore::new(1),
         }
     }
 
@@ -150,16 +152,19 @@ impl Pairing {
             return listings;
         };
 
-        let mut new = self.plan_by(&listings).topics;
-        new.retain(|_, topic| topic.needs_logs);
-        let new: Vec<Arc<str>> = new.into_keys().collect();
+        // Only the plan of these topics depends on whether their logs have records.
+        let mut undirected = self.plan_by(&listings).topics;
+        undirected.retain(|_, topic| topic.needs_logs);
+        let undirected: Vec<Arc<str>> = undirected.into_keys().collect();
 
         if let Some(listing) = &mut listings.source {
-            listing.read_ends(&self.source, source, &new, TIMEOUT).await;
+            listing
+                .read_ends(&self.source, source, &undirected, TIMEOUT)
+                .await;
         }
         if let Some(listing) = &mut listings.destination {
             listing
-                .read_ends(&self.destination, destination, &new, TIMEOUT)
+                .read_ends(&self.destination, destination, &undirected, TIMEOUT)
                 .await;
         }
         listings
@@ -241,7 +246,7 @@ impl Pairing {
         }
     }
 
-    /// The facts about the recorded topics, the selected topics and some `more`.
+    /// The facts about the recorded topics, the selected topics, and the topics in `more`.
     pub(super) fn snapshot_with<'n>(
         &self,
         listings: &Listings,
@@ -254,8 +259,8 @@ impl Pairing {
             Link::Unreadable => &unread,
             _ => self.upstream.model().unwrap_or(&unread),
         };
-        let mut ours = Records::of(&self.here, mirror);
-        let mut theirs = Records::of(there, pair);
+        let mut ours = SiteRecords::of(&self.here, mirror);
+        let mut theirs = SiteRecords::of(there, pair);
 
         let mut names: BTreeSet<Arc<str>> = more.into_iter().cloned().collect();
         names.extend(listings.selected.iter().chain(ours.names()).cloned());
@@ -300,14 +305,14 @@ impl Pairing {
 
     pub fn link(&self) -> Link {
         match self.upstream.model() {
-            // The view of a cluster that was built anew is that of the old cluster.
+            // The source was built anew, and the model still has the state topic of the old cluster.
             _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
                 let id = self.destination.cluster_id();
                 let pair = there.mirror(&self.names.pair);
                 Link::of(&self.names.mirror, id.as_deref(), pair.as_ref())
             }
-            None if self.is_absent.load(Ordering::Relaxed) => Link::NeverRan,
+            None if self.lacks_state_topic.load(Ordering::Relaxed) => Link::NeverRan,
             Some(_) | None => Link::Unreadable,
         }
     }
@@ -395,20 +400,21 @@ impl Pairing {
         is_read.then_some(topics)
     }
 
-    /// Finds out if the source has no state topic. A `listing` also leaves out a topic that
-    /// truemirror may not see.
+    /// Finds out whether the source has a state topic. A `listing` also leaves out a topic that
+    /// truemirror may not see, so only a request by name proves that it is absent.
     pub async fn look(&self, listing: &Metadata) {
         let is_absent = if listing.topics.contains_key(&self.names.state_topic) {
             Some(false)
         } else {
-            self.is_absent_now().await
+            self.ask_if_state_topic_is_absent().await
         };
         if let Some(is_absent) = is_absent {
-            self.is_absent.store(is_absent, Ordering::Relaxed);
+            self.lacks_state_topic.store(is_absent, Ordering::Relaxed);
         }
     }
 
-    async fn is_absent_now(&self) -> Option<bool> {
+    /// Asks the source by name whether it lacks a state topic; `None` if it does not say.
+    async fn ask_if_state_topic_is_absent(&self) -> Option<bool> {
         let name = &self.names.state_topic;
         let request = self.source.refresh(Topics::Named(vec![Arc::clone(name)]));
         let metadata = timeout(TIMEOUT, request).await.ok()?.ok()?;
@@ -421,14 +427,15 @@ impl Pairing {
     #[truemirror_host::boxed]
     pub async fn read_to_end(&self) -> bool {
         if self.upstream.model().is_none() {
-            return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
+            return self.ask_if_state_topic_is_absent().await == Some(true)
+                && self.link() == Link::NeverRan;
         }
         self.upstream.read_to_end(&self.source, TIMEOUT).await
     }
 }
 
 /// The records of one mirror in one state topic.
-struct Records<'m> {
+struct SiteRecords<'m> {
     model: &'m ReadModel,
     mirror: &'m Arc<str>,
     topics: BTreeMap<Arc<str>, TopicValue>,
@@ -436,7 +443,7 @@ struct Records<'m> {
     ended: BTreeSet<Arc<str>>,
 }
 
-impl<'m> Records<'m> {
+impl<'m> SiteRecords<'m> {
     fn of(model: &'m ReadModel, mirror: &'m Arc<str>) -> Self {
         // The record of a command is written before the stop of its topic. In this order, no stop
         // is read without its command.
@@ -450,6 +457,7 @@ impl<'m> Records<'m> {
         }
     }
 
+    /// The topics with a record, and those that a command of this site has named.
     fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         let promoted = self
             .commands
@@ -461,18 +469,19 @@ impl<'m> Records<'m> {
         self.topics.keys().chain(promoted)
     }
 
+    /// The facts of this site about a topic. Moves its record and its commands out of `self`.
     fn take_site(&mut self, name: &Arc<str>, listing: Option<&Listing>) -> Site {
-        let first = MirrorPartition::new(self.mirror, name, 0);
+        let first_partition = MirrorPartition::new(self.mirror, name, 0);
         let mut stopped = self.model.stopped_topics(name).into_iter();
         Site {
             log: listing.map(|listing| listing.log(name)).unwrap_or_default(),
             record: self.topics.remove(name),
             commands: self.commands.remove(&Scope::Topic(Arc::clone(name))),
             is_ended: self.ended.contains(name),
-            has_partitions: self.model.partition(&first).is_some(),
+            has_partitions: self.model.partition(&first_partition).is_some(),
             round: self
                 .model
-                .history(&first)
+                .history(&first_partition)
                 .map_or(0, |history| history.round),
             stopped_before_deletion: stopped
                 .find(|left| left.mirror == *self.mirror)

@@ -69,9 +69,9 @@ impl Handle {
         self.write_here_as(None, writes).await
     }
 
-    /// The same for an owner that had the partitions in this `generation` of the group. A partition
-    /// gets another owner only in a later generation, so no write of a former owner follows a write
-    /// of the next one.
+    /// Like [`Handle::write_here`], for an owner that had the partitions in this `generation` of
+    /// the group. Refuses the writes in any other generation. A partition gets another owner only
+    /// in a later generation, so no write of a former owner follows a write of the next one.
     #[doc(hidden)]
     pub async fn write_here_as(
         &self,
@@ -106,7 +106,7 @@ impl Handle {
         self.write_as(None, mirror, writes).await
     }
 
-    /// The same for an owner: see [`Handle::write_here_as`].
+    /// Like [`Handle::write`], for an owner: see [`Handle::write_here_as`].
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn write_as(
@@ -166,7 +166,7 @@ impl Handle {
             if self.shards.borrow().contains_key(&shard_index) {
                 local_positions.push(position);
                 local.push(item);
-            } else if let Some(address) = self.elsewhere(shard_index) {
+            } else if let Some(address) = self.other_coordinator(shard_index) {
                 let (positions, items) = remote.entry(address).or_default();
                 positions.push((position, partition.clone()));
                 items.push(item);
@@ -189,7 +189,7 @@ impl Handle {
                 let results = positions.into_iter().filter_map(|(position, partition)| {
                     let result = match &mut response {
                         Ok(by_partition) => by_partition.remove(&partition)?,
-                        // The coordinator may have done the request.
+                        // The coordinator may have carried the request out, so the outcome is unknown.
                         Err(_) => Err(Unavailable::Loading),
                     };
                     Some((position, result))
@@ -232,8 +232,8 @@ mod tests {
     use truemirror_wire::error_code::ErrorCode;
 
     use super::*;
-    use crate::InMemory;
     use crate::messages::{generation_of, write_result};
+    use crate::{InMemory, RequestFate};
 
     #[tokio::test]
     async fn a_write_without_a_coordinator_is_counted_as_unavailable() {
@@ -265,7 +265,11 @@ mod tests {
             (None, true, true),
         ] {
             let topic = InMemory::default();
-            let slow = || (Duration::from_secs(2), true, true);
+            let slow = || RequestFate {
+                delay: Duration::from_secs(2),
+                is_carried_out: true,
+                is_answered: true,
+            };
             let handle = topic.handle(Metrics::new("0").unwrap(), slow);
             let key = MirrorPartition::new(&"m".into(), &"t".into(), 0);
             let write = PartitionWrite {

@@ -223,7 +223,7 @@ impl Sharing {
         *last_leaders = current_leaders;
 
         work.sort_unstable();
-        work.dedup_by(|one, other| one.partition == other.partition);
+        work.dedup_by(|later, earlier| later.partition == earlier.partition);
         Some(work)
     }
 }

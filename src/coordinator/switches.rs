@@ -18,8 +18,8 @@ impl ReadModel {
 }
 
 impl Handle {
-    /// Names a member of the group whose version does not end its appends at a stop without a
-    /// control record.
+    /// Why a stop is not safe yet: a member of the group has a version that can still append after
+    /// a stop without a control record.
     #[doc(hidden)]
     pub fn late_appender(&self) -> Option<String> {
         let membership = self.membership.borrow();
@@ -33,8 +33,8 @@ impl Handle {
         ))
     }
 
-    /// See `Draft::stop_switch`. Also false after `until`: a process that was frozen must compare
-    /// the logs again.
+    /// Stops the topics of a switch: see `Draft::stop_switch`. Stops nothing and returns false
+    /// after `until`, because a process that was frozen must compare the logs again.
     #[doc(hidden)]
     pub async fn stop_switch(
         &self,

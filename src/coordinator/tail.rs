@@ -22,7 +22,7 @@ use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetched, Fetc
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::{Record, Records, is_abort_marker};
 
-use super::log::{decoded, log_start};
+use super::log::{decode_known, log_start};
 use super::model::ReadModel;
 
 /// Maximum bytes of one response.
@@ -114,7 +114,7 @@ impl Tail {
                 Some(done) = pending.next(), if !pending.is_empty() => {
                     busy.remove(&done.broker);
                     idle.insert(done.broker, done.reader);
-                    self.take_outcome(done.broker, done.outcome, &mut positions);
+                    self.apply_outcome(done.broker, done.outcome, &mut positions);
                 }
                 Ok(()) = leaders.changed() => {}
                 () = sleep(PAUSE), if pending.is_empty() => self.cluster.request_refresh(),
@@ -122,7 +122,7 @@ impl Tail {
         }
     }
 
-    fn take_outcome(
+    fn apply_outcome(
         &self,
         broker: BrokerId,
         outcome: Result<FetchOutcome, FetchError>,
@@ -131,7 +131,7 @@ impl Tail {
         match outcome {
             Ok(outcome) => {
                 for fetched in outcome.partitions {
-                    self.take(fetched, positions);
+                    self.apply_fetched(fetched, positions);
                 }
             }
             Err(error) => {
@@ -237,7 +237,7 @@ impl Tail {
         .boxed()
     }
 
-    fn take(&self, fetched: Fetched, positions: &mut BTreeMap<i32, i64>) {
+    fn apply_fetched(&self, fetched: Fetched, positions: &mut BTreeMap<i32, i64>) {
         let index = fetched.partition.partition;
         let Some(position) = positions.get_mut(&index) else {
             return;
@@ -265,17 +265,19 @@ impl Tail {
         let mut aborted = Aborted::new(fetched.aborted);
         for batch in &fetched.batches {
             let header = &batch.header;
-            let control = header.has(BatchHeader::CONTROL);
-            let aborts = control && is_abort_marker(batch, INFLATED_BYTES).unwrap_or(false);
-            let hidden = aborted.hides(header, aborts);
+            let is_control = header.has(BatchHeader::CONTROL);
+            let is_abort = is_control && is_abort_marker(batch, INFLATED_BYTES).unwrap_or(false);
+            let is_aborted = aborted.hides(header, is_abort);
+            // A response can begin with batches that were applied already.
             if header.end_offset() <= *position {
                 continue;
             }
 
-            // Skip transaction markers and aborted records of other programs.
-            if !control && !hidden {
+            // This process writes no transactions, so markers and aborted records are no states.
+            if !is_control && !is_aborted {
                 match Records::new(batch, INFLATED_BYTES) {
                     Ok(content) => records.extend(state_records(content, &fetched.partition)),
+                    // Another read would fail too, and would keep all later states from the model.
                     Err(error) => warn!(
                         partition = %fetched.partition, %error,
                         "cannot read a batch of the state topic, skipping it"
@@ -293,7 +295,8 @@ impl Tail {
         }
         let caught_up = *position >= fetched.high_watermark;
         if !records.is_empty() || caught_up {
-            self.model.take(index, records, *position, caught_up);
+            self.model
+                .apply_records(index, records, *position, caught_up);
         }
     }
 }
@@ -304,7 +307,7 @@ fn state_records<E>(
     content: impl Iterator<Item = Result<Record, E>>,
     partition: &TopicPartition,
 ) -> impl Iterator<Item = (i64, ShardRecord)> {
-    decoded(content.map_while(Result::ok), move |offset, error| {
+    decode_known(content.map_while(Result::ok), move |offset, error| {
         debug!(%partition, offset, %error, "ignoring an unknown state record");
     })
 }

@@ -39,7 +39,7 @@ pub(super) struct TopicIds {
 
 impl TopicIds {
     /// Records the id of the existing topic. True if it is a new topic with another log.
-    pub(super) fn found(&mut self, id: TopicId) -> bool {
+    pub(super) fn replace_current(&mut self, id: TopicId) -> bool {
         match self.current.replace(id) {
             // Without topic ids, a topic found after a loss counts as new.
             Some(before) if before == id && !id.is_zero() => false,
@@ -52,14 +52,14 @@ impl TopicIds {
 
     /// True if this metadata proves that the current topic is gone. Other errors and partitions
     /// without a leader prove nothing.
-    fn lost_by(&self, metadata: &TopicMetadata) -> bool {
-        let another = |current: TopicId| {
-            let real = !current.is_zero() && !metadata.topic_id.is_zero();
-            real && metadata.topic_id != current && !self.past.contains(&metadata.topic_id)
+    fn is_lost_by(&self, metadata: &TopicMetadata) -> bool {
+        let is_replaced = |current: TopicId| {
+            let have_ids = !current.is_zero() && !metadata.topic_id.is_zero();
+            have_ids && metadata.topic_id != current && !self.past.contains(&metadata.topic_id)
         };
         match metadata.error {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.current.is_some(),
-            ErrorCode::NONE => self.current.is_some_and(another),
+            ErrorCode::NONE => self.current.is_some_and(is_replaced),
             _ => false,
         }
     }
@@ -68,7 +68,7 @@ impl TopicIds {
 /// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between
 /// them, must show it. So a starting broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
-    let is_lost = |topic: Option<&TopicMetadata>| topic.is_some_and(|topic| ids.lost_by(topic));
+    let is_lost = |topic: Option<&TopicMetadata>| topic.is_some_and(|topic| ids.is_lost_by(topic));
     let mut leaders = cluster.watch();
     loop {
         let suspected = leaders.wait_for(|metadata| is_lost(metadata.topics.get(name)));
@@ -166,11 +166,11 @@ pub(super) async fn prepare(
     let is_current =
         |listed: &&TopicMetadata| listed.error.is_none() && !ids.past.contains(&listed.topic_id);
     if let Some(existing) = metadata.topics.get(&topic.name).filter(is_current) {
-        let found = existing.partitions.len();
-        if i32::try_from(found) != Ok(topic.partitions) {
+        let partition_count = existing.partitions.len();
+        if i32::try_from(partition_count) != Ok(topic.partitions) {
             return Err(StateTopicError::Partitions {
                 name: Arc::clone(&topic.name),
-                found,
+                found: partition_count,
                 wanted: topic.partitions,
             });
         }
@@ -194,6 +194,7 @@ pub(super) async fn prepare(
     for token in created_after {
         token.cancelled().await;
     }
+
     let new = NewTopic {
         name: Arc::clone(&topic.name),
         partitions: topic.partitions,
@@ -231,7 +232,7 @@ mod tests {
         let later = TopicId([3; 16]);
         let zero = TopicId::default();
         let mut ids = TopicIds::default();
-        assert!(ids.found(past) && ids.found(current) && !ids.found(current));
+        assert!(ids.replace_current(past) && ids.found(current) && !ids.found(current));
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         // (error, id, what it means while the topic has the current id)
@@ -252,10 +253,13 @@ mod tests {
                 error,
                 partitions: BTreeMap::new(),
             };
-            assert_eq!(ids.lost_by(&found), lost, "{error} {topic_id}");
-            assert!(!TopicIds::default().lost_by(&found), "{error} {topic_id}");
+            assert_eq!(ids.is_lost_by(&found), lost, "{error} {topic_id}");
+            assert!(
+                !TopicIds::default().is_lost_by(&found),
+                "{error} {topic_id}"
+            );
         }
         // Where brokers know no ids, a topic that is found again is a new one.
-        assert!(ids.found(zero) && ids.found(zero) && ids.found(later));
+        assert!(ids.replace_current(zero) && ids.found(zero) && ids.found(later));
     }
 }

@@ -25,7 +25,7 @@ pub enum TurnError {
     Unread,
 }
 
-/// The decision to start a claimed topic.
+/// Who decides that a claimed topic starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartedBy {
     /// The plan after the claim must say so.
@@ -78,6 +78,7 @@ impl Handle {
 
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);
+            // The stopped topics belong to the old cluster, which the operator has declared replaced.
             if may_end && old.is_some_and(|old| !old.is_empty() && *old != source_cluster_id) {
                 draft.end_stopped_topics(mirror);
             }
@@ -98,7 +99,7 @@ impl Handle {
         started_by: StartedBy,
     ) -> Result<BTreeSet<Arc<str>>, TurnError> {
         let mirror = &pairing.names.mirror;
-        let _alone = pairing.takes.acquire().await;
+        let _permit = pairing.turn_permit.acquire().await;
 
         let claiming = self.decide(mirror, move |draft, mirror| {
             let claims = topics.into_iter().filter_map(|topic| {
@@ -112,6 +113,8 @@ impl Handle {
             return Ok(BTreeSet::new());
         }
 
+        // The claims are written before this read. If both mirrors claim a topic together, at least
+        // one of them sees the claim of the other, so they never both copy it.
         let is_read = pairing.read_to_end().await;
         let mut snapshot = pairing.snapshot_with(&pairing.last_listings(), claims.keys());
 

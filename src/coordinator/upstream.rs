@@ -36,6 +36,7 @@ struct SourceStateTopic {
 }
 
 impl Upstream {
+    /// Makes the state topic of the source known. Later calls change nothing.
     pub fn set(&self, name: &str, model: &ReadModel) {
         let name = name.into();
         let model = model.clone();
@@ -184,6 +185,7 @@ pub(super) async fn read_to_end(
         if !is_complete {
             cluster.request_refresh();
         }
+
         while !model.is_loaded()
             || logs
                 .iter()

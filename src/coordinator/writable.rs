@@ -45,7 +45,8 @@ pub enum NoResponse {
 }
 
 impl Unwritable {
-    /// `caps_minimum`: the brokers demand no more replicas in sync than a partition has.
+    /// With `caps_minimum`, the brokers lower `min.insync.replicas` to the number of replicas of a
+    /// partition.
     fn of(
         topic: &TopicMetadata,
         rights: Option<i32>,
@@ -92,8 +93,8 @@ impl Unwritable {
             .map_err(NoResponse::Connect)?;
 
         let names = from_ref(name);
-        // Brokers do not report their version. Kafka 3.7 has brought this rule, and version 16 of
-        // Fetch.
+        // Brokers do not report their version. Kafka 3.7 brought both the cap on
+        // `min.insync.replicas` and version 16 of Fetch.
         let caps_minimum = connection.offers::<FetchRequest>(16);
         let read = tokio::try_join!(
             allowed(&connection, names, timeout),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::sleep;
 use tracing::warn;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::late_start::Start;
@@ -20,21 +19,14 @@ use truemirror_kafka::offsets::late_start::first_offsets;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use crate::jobs::context::MirrorContext;
+use crate::jobs::periodic::repeat_after_pause;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs until the mirror stops.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, start: Start) {
-    let rounds = async {
-        loop {
-            sleep(PAUSE).await;
-            if context.states.coordinates(&context.mirror) {
-                round(&context, start).await;
-            }
-        }
-    };
-    context.stop.run_until_cancelled(rounds).await;
+    repeat_after_pause(&context, PAUSE, || round(&context, start)).await;
 }
 
 /// `None` if there is nothing to do, or if a cluster does not respond.
@@ -69,21 +61,18 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
             source: originals.topic_id(&topic),
             destination: copies.topic_id(&topic),
         };
-        if ids
+        let is_outdated = ids
             .iter()
-            .any(|(side, listed)| is_gone(prepared[side], Some(*listed)))
-        {
+            .any(|(side, listed)| is_gone(prepared[side], Some(*listed)));
+        if is_outdated {
             continue;
         }
 
-        // Only a copy that has never had a record may begin late. Any other gets an empty note.
+        // A late start skips records for good, so only a copy that has never had a record may
+        // begin late. Any other copy gets an empty note, and copies everything.
         let is_first_copy = ends.iter().all(|(index, end)| {
-            *end == 0
-                && !has_begun(
-                    context,
-                    &MirrorPartition::new(mirror, &topic, *index),
-                    ids.destination,
-                )
+            let partition = || MirrorPartition::new(mirror, &topic, *index);
+            *end == 0 && !has_begun(context, &partition(), ids.destination)
         });
         offsets.retain(|_, offset| is_first_copy && *offset > 0);
 

@@ -362,12 +362,14 @@ impl AclCopy {
             }
             self.create(connection, rules, stats).await?;
 
-            // While both clusters are active, an ACL is recorded only when it exists.
+            // While both clusters of a pair are active, an ACL is recorded only once it exists.
             if stats.refused == 0 {
                 self.own(owned_afterwards).await?;
             }
         }
 
+        // Only ACLs that the state topic lists as the mirror's are removed, and only those that two
+        // rounds in a row have found unwanted and that no other mirror claims.
         let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {
             self.remove(connection, rules, stats).await?;
@@ -466,8 +468,8 @@ impl AclCopy {
     }
 }
 
-/// Checks the right to change ACLs before any is written down. Otherwise every round would write
-/// down ACLs that are then refused.
+/// Checks the right to change ACLs before any is recorded. Otherwise every round would record ACLs
+/// that are then refused.
 async fn require_alter(
     destination: &Cluster,
     connection: &Connection,

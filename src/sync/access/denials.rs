@@ -49,7 +49,8 @@ impl Denials<'_> {
     /// The denials that exist.
     pub async fn existing(self) -> Result<BTreeSet<AclRule>, AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
-        let rules = describe_acls_of_kind(&connection, &rule(&"".into()), self.timeout).await;
+        let of_any_topic = rule(&"".into());
+        let rules = describe_acls_of_kind(&connection, &of_any_topic, self.timeout).await;
         rules.map_err(|error| self.error(&error))
     }
 
@@ -127,6 +128,7 @@ impl Denials<'_> {
     ) -> Result<(), AclError> {
         let connection = match self.cluster.broker(broker, Lane::Control).await {
             Ok(connection) => connection,
+            // The ACL is deleted already, so a broker that lags only refuses writes a while longer.
             Err(_) if expected == Expected::Absent => return Ok(()),
             Err(error) => {
                 self.cluster.request_refresh();

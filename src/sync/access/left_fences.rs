@@ -66,6 +66,7 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         }
     };
 
+    // An ACL with a record is removed by the stop of its topic, or is a copy from the source.
     let model = context.states.model();
     let copied = model.copied_acls(mirror);
     topics.retain(|topic| {
@@ -77,6 +78,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         return Ok(());
     }
 
+    // If the records of the pair cannot be read, every remaining ACL counts as a fence: the
+    // failover must make the topics writable. The warning below tells the operator.
     if pairing.read_to_end().await {
         let fenced = pairing.their_fences();
         topics.retain(|topic| fenced.contains_key(topic));

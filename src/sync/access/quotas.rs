@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use tokio::time::sleep;
 use tracing::info;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::access::quotas::quota_changes;
@@ -23,6 +22,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::periodic::repeat_after_pause;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
 /// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the
@@ -46,16 +46,9 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
 /// keep the quotas of other mirrors high.
 #[truemirror_host::boxed]
 pub async fn withdraw_claims(context: MirrorContext) {
-    let rounds = async {
-        loop {
-            sleep(context.refresh_interval).await;
-            if context.states.coordinates(&context.mirror) {
-                // The next round tries again.
-                record_claims(&context, QuotaNotes::new()).await.ok();
-            }
-        }
-    };
-    context.stop.run_until_cancelled(rounds).await;
+    // After an error the next round tries again.
+    let withdraw = || record_claims(&context, QuotaNotes::new());
+    repeat_after_pause(&context, context.refresh_interval, withdraw).await;
 }
 
 /// Makes `claimed` the mirror's notes of quotas. Writes only the differences.
@@ -75,6 +68,13 @@ async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(
     context.states.note_quotas(&context.mirror, changes).await
 }
 
+/// How a round without an error has ended.
+enum Outcome {
+    Copied,
+    /// The source cannot list its quotas.
+    Unsupported,
+}
+
 struct QuotaCopy {
     context: MirrorContext,
     client_id: Arc<str>,
@@ -90,8 +90,8 @@ impl ReportedJob for QuotaCopy {
         }
 
         match self.copy().await {
-            Ok(true) => Some(Ok(())),
-            Ok(false) => {
+            Ok(Outcome::Copied) => Some(Ok(())),
+            Ok(Outcome::Unsupported) => {
                 if !self.logged_unsupported {
                     self.logged_unsupported = true;
                     info!(
@@ -108,14 +108,15 @@ impl ReportedJob for QuotaCopy {
 }
 
 impl QuotaCopy {
-    /// False if the source does not support quotas.
-    async fn copy(&self) -> Result<bool, RoundError> {
+    async fn copy(&self) -> Result<Outcome, RoundError> {
         let limit = self.context.request_timeout;
         let source = self.context.source.any(Lane::Control).await;
         let source = source.map_err(RoundError::unreached)?;
         let at_source = match describe_quotas(&source, limit).await {
             Ok(at_source) => at_source,
-            Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
+            Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => {
+                return Ok(Outcome::Unsupported);
+            }
             Err(error) => {
                 let tools = self.context.source.tools();
                 return Err(round_error(&error, &tools, "DescribeConfigs"));
@@ -145,7 +146,7 @@ impl QuotaCopy {
         let desired = with_highest_quotas(at_source, &others);
         let changes = quota_changes(&desired, &at_destination, &self.client_id);
         if changes.is_empty() {
-            return Ok(true);
+            return Ok(Outcome::Copied);
         }
 
         let altered = alter_quotas(&destination, &changes, limit).await;
@@ -176,7 +177,7 @@ impl QuotaCopy {
                 }
             }
         }
-        refused.map_or(Ok(true), |error| Err(unaltered(error)))
+        refused.map_or(Ok(Outcome::Copied), |error| Err(unaltered(error)))
     }
 }
 

@@ -224,7 +224,7 @@ impl ReadOnly {
     }
 
     /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable
-    /// broker: it refuses nobody.
+    /// broker: the ACLs are deleted already, so at worst it refuses writes a while longer.
     async fn wait_until_gone(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let rules: BTreeSet<AclRule> = topics.iter().map(rule).collect();
         let metadata = self.context.destination.leaders();
@@ -285,7 +285,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
 #[derive(Debug)]
 struct Checks {
     /// True after the test ACLs of an earlier process were removed.
-    swept: bool,
+    has_removed_probes: bool,
     /// The latest time of the next check.
     next: Instant,
     /// Topics whose ACL is still to be created or removed. A further topic is checked at once.
@@ -295,7 +295,7 @@ struct Checks {
 impl Checks {
     fn new(now: Instant) -> Self {
         Self {
-            swept: false,
+            has_removed_probes: false,
             next: now,
             pending: BTreeSet::new(),
         }
@@ -375,7 +375,7 @@ impl ReadOnlyCheck {
     /// `None` if there is nothing to do, or it is not time.
     async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
         let interval = self.context.refresh_interval;
-        if !self.checks.swept {
+        if !self.checks.has_removed_probes {
             if now < self.checks.next {
                 return None;
             }
@@ -383,7 +383,7 @@ impl ReadOnlyCheck {
                 self.checks.next = now + interval;
                 return Some(Err(round_error(error)));
             }
-            self.checks.swept = true;
+            self.checks.has_removed_probes = true;
         }
 
         // An error means that the sender has ended: nothing has changed.

@@ -28,19 +28,19 @@ use crate::jobs::periodic::{Pause, Periodic, repeat};
 const SPACING: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Runs until the mirror stops. Unless the fence `is_wanted`, only watches the fences of switches.
+/// Runs until the mirror stops. Without `sets_fences`, only watches the fences of switches.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
     pairing: Arc<Pairing>,
     read_only: Arc<ReadOnly>,
-    is_wanted: bool,
+    sets_fences: bool,
 ) {
     let job = StandbyFence {
         context: context.clone(),
         pairing,
         read_only,
-        is_wanted,
+        sets_fences,
         checked: Checked::default(),
         next_check: Instant::now(),
         applied: BTreeSet::new(),
@@ -49,7 +49,7 @@ pub async fn run(
     repeat(&context, job).await;
 }
 
-/// The subjects of a check. A change of them does not wait for the next regular check.
+/// What a check looks at. If it changes, the next check comes at once.
 #[derive(Default, PartialEq, Eq)]
 struct Checked {
     topics: BTreeSet<Arc<str>>,
@@ -62,7 +62,7 @@ struct StandbyFence {
     context: MirrorContext,
     pairing: Arc<Pairing>,
     read_only: Arc<ReadOnly>,
-    is_wanted: bool,
+    sets_fences: bool,
     checked: Checked,
     next_check: Instant,
     /// The ACLs after the last check. An interrupted check can have recorded further ACLs.
@@ -93,7 +93,7 @@ impl Periodic for StandbyFence {
             return Pause::UntilChange(SPACING, Some(Instant::now() + refresh_interval));
         }
 
-        if self.is_wanted {
+        if self.sets_fences {
             due.copied_rights = states.model().copied_acls(&mirror);
             due.copied_rights
                 .retain(|rule| rule.permission == Permission::Allow);
@@ -123,14 +123,15 @@ impl Periodic for StandbyFence {
 }
 
 impl StandbyFence {
-    /// The fence of a switch is taken over first, and an ACL for all users needs no further ACL.
+    /// True if this job looks after the fence of a topic. It leaves out a topic whose fence of a
+    /// switch is still to be taken over, and one whose ACL denies Write to all users already.
     fn is_due(&self, record: &TopicValue, their_fence: Option<&i64>) -> bool {
         let has_no_other_fence =
             their_fence.is_none_or(|id| record.write_fences.taken == Some(*id));
         may_take_over(record)
             && !is_taking_over(record)
             && !record.write_denied
-            && (!record.write_fences.denied.is_empty() || (self.is_wanted && has_no_other_fence))
+            && (!record.write_fences.denied.is_empty() || (self.sets_fences && has_no_other_fence))
     }
 
     /// The proofs for the topics that are to be fenced. Empty if the job only watches.
@@ -138,7 +139,7 @@ impl StandbyFence {
         &self,
         topics: &BTreeSet<Arc<str>>,
     ) -> Result<BTreeMap<Arc<str>, Standby>, AclError> {
-        if !self.is_wanted {
+        if !self.sets_fences {
             return Ok(BTreeMap::new());
         }
         let standbys = standbys(&self.context, topics.iter().cloned().collect()).await?;
@@ -161,12 +162,14 @@ impl StandbyFence {
             timeout: *request_timeout,
         };
 
+        // The records are read under the lock that a stop needs to remove ACLs. So no ACL is
+        // created for a topic after its stop has given it to the clients.
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
         let their_fences = self.pairing.their_fences();
         records.retain(|name, record| {
             self.is_due(record, their_fences.get(name))
-                && (!self.is_wanted || standbys.contains_key(name))
+                && (!self.sets_fences || standbys.contains_key(name))
         });
 
         let own_principal = destination.tools().own_principal();
@@ -184,7 +187,7 @@ impl StandbyFence {
                 .partition(|principal| exists(&denial(&name, principal)));
             // An ACL that an interrupted check has only recorded was not removed by anybody.
             let was_removed =
-                |principal| !self.is_wanted || self.applied.contains(&denial(&name, principal));
+                |principal| !self.sets_fences || self.applied.contains(&denial(&name, principal));
             if gone.iter().any(was_removed) {
                 removed.push(Arc::clone(&name));
             }
@@ -209,7 +212,7 @@ impl StandbyFence {
 
         if !removed.is_empty() {
             let topics = abridged(&removed, 5);
-            let is_set_again = self.is_wanted;
+            let is_set_again = self.sets_fences;
             warn!(
                 %mirror, topics, is_set_again,
                 "somebody has removed the write fence of the standby. {KEEP_FENCE}"

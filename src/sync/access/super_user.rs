@@ -40,7 +40,7 @@ use crate::jobs::polls::Polls;
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Pauses between checks whether brokers apply it.
-const PAUSES: Backoff = Backoff {
+const POLL_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(20),
     cap: Duration::from_millis(500),
 };
@@ -67,7 +67,8 @@ impl MirrorContext {
         let group = probe_group(random());
         let rule = probe(&group);
 
-        // These requests change nothing, and a super user passes them.
+        // A super user passes the following requests, and they change nothing. So a refusal saves
+        // the test ACL.
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let message = "it may not describe ACLs";
@@ -76,12 +77,12 @@ impl MirrorContext {
             described => described.map_err(|error| at_destination(&self.destination, &error))?,
         };
         let evidence = no_super_user(&connection, &group, timeout).await;
-        if let Some(message) =
-            evidence.map_err(|error| at_destination(&self.destination, &error))?
-        {
+        let evidence = evidence.map_err(|error| at_destination(&self.destination, &error))?;
+        if let Some(message) = evidence {
             return Ok(Principal::Ordinary(message));
         }
 
+        // The test ACL is recorded first, so that the next process removes it after a crash.
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
         let written = self.states.own_acls(mirror, rules, now_ms).await?;
@@ -95,6 +96,7 @@ impl MirrorContext {
         principal
     }
 
+    /// Creates the test ACL `rule`, and asks each broker whether it applies to our principal.
     async fn deny_and_probe(
         &self,
         connection: &Connection,
@@ -116,7 +118,7 @@ impl MirrorContext {
 
         let mut tested = BTreeSet::new();
         for broker in self.destination.leaders().brokers.keys().copied() {
-            // Skip an unreachable broker: nobody else can use it either.
+            // An unreachable broker is not in `tested`, so the next check repeats the test.
             let connection = match self.destination.broker(broker, Lane::Control).await {
                 Ok(connection) => connection,
                 Err(error) => {
@@ -189,6 +191,7 @@ impl MirrorContext {
         self.remove_probes(&connection, &left).await
     }
 
+    /// Removes test ACLs, and then their records. Each names a random group that nobody uses.
     async fn remove_probes(
         &self,
         connection: &Connection,
@@ -225,11 +228,12 @@ pub(crate) async fn wait_for_rules(
         return Ok(());
     };
 
-    let mut polls = Polls::new(PAUSES, APPLIED_WITHIN);
+    let mut polls = Polls::new(POLL_PAUSES, APPLIED_WITHIN);
     loop {
-        let shown = match rules.len() {
-            1 => describe_acls_like(connection, first, false, timeout).await,
-            _ => describe_acls_of_kind(connection, first, timeout).await,
+        let shown = if rules.len() == 1 {
+            describe_acls_like(connection, first, false, timeout).await
+        } else {
+            describe_acls_of_kind(connection, first, timeout).await
         };
         let shown = shown.map_err(|error| acl_error(&cluster.tools(), &error, "Alter"))?;
         if is_applied(&shown) {

@@ -14,7 +14,6 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::FillTopic;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::ConfigChange;
@@ -39,7 +38,7 @@ const TOPICS_AT_ONCE: usize = 200;
 
 /// A topic that has a stage, or still has the configs of a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Filled {
+struct FillState {
     topic_id: TopicId,
     stage: FillStage,
     /// The values to restore, from the read model.
@@ -63,7 +62,7 @@ pub async fn run(context: MirrorContext) {
 struct FillConfigs {
     context: MirrorContext,
     /// The topics of the last round, and the time at which they are observed again.
-    observed: BTreeMap<Arc<str>, Filled>,
+    observed: BTreeMap<Arc<str>, FillState>,
     next: Instant,
     /// The rolls count their times from here.
     begun: Instant,
@@ -104,20 +103,16 @@ impl Periodic for FillConfigs {
 impl FillConfigs {
     /// `None` while another process coordinates the mirror, or while the state topic is read only
     /// in part.
-    fn topics(&mut self) -> Option<BTreeMap<Arc<str>, Filled>> {
+    fn topics(&mut self) -> Option<BTreeMap<Arc<str>, FillState>> {
         let states = &self.context.states;
         let mirror = &self.context.mirror;
         if !states.coordinates(mirror) || !states.model().is_loaded() {
             return None;
         }
 
-        let recorded = states.model().filled_topics(
-            mirror,
-            BySide {
-                source: &self.context.source,
-                destination: &self.context.destination,
-            },
-        );
+        let recorded = states
+            .model()
+            .filled_topics(mirror, self.context.clusters());
         self.rolls.retain(|topic, _| recorded.contains_key(topic));
         self.logged.retain(|topic| recorded.contains_key(topic));
 
@@ -125,7 +120,7 @@ impl FillConfigs {
         let mut topics = BTreeMap::new();
         for (topic, (record, stage)) in recorded {
             let rolls = self.rolls.entry(Arc::clone(&topic)).or_default();
-            let filled = Filled {
+            let filled = FillState {
                 topic_id: record.destination_topic_id,
                 stage: rolls.limit(stage, now),
                 restored: record.restored_configs,
@@ -136,7 +131,7 @@ impl FillConfigs {
     }
 
     /// The error is a message: the destination or the state topic has not responded.
-    async fn set_configs(&mut self, topics: &BTreeMap<Arc<str>, Filled>) -> Result<(), String> {
+    async fn set_configs(&mut self, topics: &BTreeMap<Arc<str>, FillState>) -> Result<(), String> {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(message)?;
         let differing = self.differing(&connection, topics).await?;
@@ -150,13 +145,10 @@ impl FillConfigs {
         // the right to change the configs.
         let recorded = states.record_fill_configs(&mirror, differing).await;
         let mut due: Vec<(Arc<str>, Vec<ConfigChange>)> = Vec::new();
-        for (
-            FillTopic {
+        for (fill_topic, restored) in recorded.map_err(message)? {
+            let FillTopic {
                 name: topic, own, ..
-            },
-            restored,
-        ) in recorded.map_err(message)?
-        {
+            } = fill_topic;
             let stage = topics.get(&topic).map(|filled| filled.stage);
             let changes_of_topic = changes(stage.unwrap_or_default(), &own, &restored);
             if !changes_of_topic.is_empty() {
@@ -166,12 +158,12 @@ impl FillConfigs {
 
         let altered = alter(&connection, &due, self.context.request_timeout).await;
         let altered = altered.map_err(message)?;
-        for RefusedChange {
-            topic,
-            change,
-            refusal,
-        } in &altered.refused
-        {
+        for refused in &altered.refused {
+            let RefusedChange {
+                topic,
+                change,
+                refusal,
+            } = refused;
             let (key, value) = change;
             self.log_refusal(topic, &in_words(key, value.as_deref()), refusal);
         }
@@ -209,7 +201,7 @@ impl FillConfigs {
     async fn differing(
         &mut self,
         connection: &Connection,
-        topics: &BTreeMap<Arc<str>, Filled>,
+        topics: &BTreeMap<Arc<str>, FillState>,
     ) -> Result<Vec<FillTopic>, String> {
         let names: Vec<Arc<str>> = topics.keys().cloned().collect();
         let limit = self.context.request_timeout;

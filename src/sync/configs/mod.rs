@@ -329,7 +329,7 @@ impl ConfigCopy {
             let value = at_destination.get(*key).filter(|value| ***value != *"-1")?;
             Some(format!("{key}={value}"))
         });
-        let Some(found) = changed else {
+        let Some(changed) = changed else {
             return false;
         };
 
@@ -337,7 +337,7 @@ impl ConfigCopy {
         *times = times.saturating_add(1);
         if *times == CHANGES_BY_A_PROGRAM {
             warn!(
-                mirror = %self.context.mirror, %topic, %found,
+                mirror = %self.context.mirror, %topic, found = %changed,
                 "another program changes the retention of this mirrored topic again and again, and \
                  truemirror sets it back. In between, the destination may delete records that the \
                  source has. Exclude the topic from that program until truemirror stop: annotate \
@@ -465,7 +465,7 @@ impl ConfigCopy {
             .collect();
 
         if !requested.is_empty() {
-            let same = unchanged(&self.context.source, &self.context.destination, &requested).await;
+            let same = unchanged(self.context.clusters(), &requested).await;
             let same = same.map_err(unreached)?;
             due.retain(|topic| same.contains(topic));
         }
@@ -543,7 +543,8 @@ impl ConfigCopy {
         }
     }
 
-    /// Makes these changes, for topics that are still mirrored.
+    /// Makes these changes, for topics that are still held. Returns the first problem that an
+    /// operator should read.
     async fn change(
         &mut self,
         mut changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
@@ -552,6 +553,7 @@ impl ConfigCopy {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(unreached)?;
 
+        // A stopped topic has its own configs again, and must not get those of the source.
         let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
         let held = self
             .context
@@ -581,12 +583,12 @@ impl ConfigCopy {
             info!(%mirror, %topic, set = %set.join(" "), "topic configs copied from the source");
         }
 
-        for RefusedChange {
-            topic,
-            change,
-            refusal,
-        } in refused
-        {
+        for refused in refused {
+            let RefusedChange {
+                topic,
+                change,
+                refusal,
+            } = refused;
             let reason = refusal.to_string();
             if self.ledger.refused(&topic, &change, &reason, now) {
                 self.log_refused(&topic, &change, &reason);

@@ -23,7 +23,7 @@ use truemirror_kafka::consumer_groups::configs::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::groups::records::Recorded;
+use crate::groups::records::RoundRecords;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
@@ -83,7 +83,7 @@ impl ReportedJob for GroupConfigCopy {
 
 /// Records that these keys of a group are copies.
 async fn record_keys(
-    records: &mut Recorded,
+    records: &mut RoundRecords,
     group: &Arc<str>,
     keys: BTreeSet<Arc<str>>,
 ) -> Result<(), RoundError> {
@@ -101,7 +101,7 @@ impl GroupConfigCopy {
     /// Returns false if there are no configs to copy.
     async fn copy(&mut self) -> Result<bool, RoundError> {
         let context = self.context.clone();
-        let mut records = Recorded::read(&context)
+        let mut records = RoundRecords::read(&context)
             .await
             .map_err(RoundError::unreached)?;
         let copied = copied_configs(&records.all);
@@ -164,7 +164,7 @@ impl GroupConfigCopy {
     /// unclaimed and removes the config.
     async fn give_up_keys(
         &self,
-        records: &mut Recorded,
+        records: &mut RoundRecords,
         group: &Arc<str>,
         source_keys: &BTreeSet<Arc<str>>,
         recorded: &BTreeSet<Arc<str>>,

@@ -124,6 +124,8 @@ async fn remove(
         return Ok(());
     };
 
+    // A commit goes only if the source still lacks it, and if the copy is the offset that
+    // truemirror has committed. So no progress of a consumer at the destination is lost.
     removable.retain(|name, commit| {
         gone.contains(name)
             && !at_source.contains_key(name)
@@ -140,7 +142,7 @@ async fn remove(
             Some((Arc::clone(&name.topic), topic_ids(&record)))
         })
         .collect();
-    let existing = unchanged(&context.source, &context.destination, &mirrored).await;
+    let existing = unchanged(context.clusters(), &mirrored).await;
     let existing = existing.or(Err(TryAgain))?;
     if existing.is_empty() {
         return Ok(());

@@ -24,7 +24,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{COMMITS_AT_ONCE, Offsets, by_topic};
 use super::read::read_all;
-use super::records::{Change, Recorded};
+use super::records::{Change, RoundRecords};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
@@ -74,7 +74,7 @@ pub(super) fn due(context: &MirrorContext, records: &GroupRecords) -> BTreeMap<A
 /// Records the inherited commits, and moves groups back. Returns false if there was nothing to do.
 pub(super) async fn take_over(
     context: &MirrorContext,
-    records: &mut Recorded,
+    records: &mut RoundRecords,
     stats: &mut RoundStats,
 ) -> Result<bool, Unavailable> {
     let topics = due(context, &records.all);
@@ -301,7 +301,7 @@ fn is_settled(
         if refuses_for_members(code) {
             let message =
                 format!("{what} while it has members: stop its consumers at the destination");
-            stats.failed(message, false);
+            stats.note_lasting(message);
         } else {
             stats.of_group(&context.destination, group, &what, code);
         }

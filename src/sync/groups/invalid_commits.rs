@@ -14,7 +14,7 @@ use truemirror_kafka::consumer_groups::offsets::logs;
 use super::commit::commit;
 use super::offsets::{Copies, Offsets, OffsetsByGroup, OurOffsets};
 use super::read::read_destination;
-use super::records::Recorded;
+use super::records::RoundRecords;
 use super::stats::RoundStats;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
@@ -45,15 +45,16 @@ fn partitions_by_group<'c>(
     partitions
 }
 
-/// `shares` names the share groups: their brokers move them to the start. `are_copied` is true if
-/// the source's last commits have arrived.
+/// Moves groups without a valid commit to the start of the log, where they can repeat records but
+/// skip none. Leaves out the share groups in `shares`, because their brokers do that. `are_copied`
+/// is true if the source's last commits have arrived.
 pub(super) async fn repair(
     context: &MirrorContext,
     copies: &Copies,
     shares: &BTreeSet<Arc<str>>,
     are_copied: bool,
 ) -> Result<(), RoundError> {
-    let records = Recorded::read(context)
+    let records = RoundRecords::read(context)
         .await
         .map_err(|error| RoundError::Passing(error.to_string()))?;
     let mut partitions = partitions_by_group(&records.all, copies, shares);
@@ -77,7 +78,7 @@ pub(super) async fn repair(
         for name in names.filter(|name| topics.contains(&name.topic)) {
             let offset = at_destination.offsets.get(name).map(|commit| commit.offset);
             match logs.get(name).map(|log| *log.start()) {
-                None => stats.failed(format!("the destination gives no start of {name}"), true),
+                None => stats.note_retriable(format!("the destination gives no start of {name}")),
                 Some(start) if goes_to_start(offset, start, are_copied) => {
                     moved.insert(name.clone(), commit_of(start));
                 }

@@ -51,7 +51,7 @@ pub use self::last_round::LastRound;
 use self::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, gather_requests};
 use self::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 pub use self::read::read_all;
-use self::records::Recorded;
+use self::records::RoundRecords;
 use self::same_logs::{Mismatch, SameLogs};
 use self::scope::Scope;
 use self::stats::RoundStats;
@@ -348,7 +348,7 @@ impl OffsetCopy {
 
     /// Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
-        let mut records = Recorded::read(&self.context).await?;
+        let mut records = RoundRecords::read(&self.context).await?;
         // This must precede the move of groups: the new record of a group can equal its record
         // from before the truncation.
         self.ours.forget_outdated(&records.all);
@@ -421,7 +421,7 @@ impl OffsetCopy {
         &mut self,
         copies: &Copies,
         at_source: &OffsetsByGroup,
-        records: &Recorded,
+        records: &RoundRecords,
         stats: &mut RoundStats,
     ) {
         if stats.failed > 0 || self.context.states.pairing(&self.context.mirror).is_none() {
@@ -460,7 +460,7 @@ impl OffsetCopy {
         &mut self,
         commits: &OffsetsByGroup,
         at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
-        records: &mut Recorded,
+        records: &mut RoundRecords,
     ) -> Result<(), Unavailable> {
         let no_commits = Offsets::new();
         let changes = at_destination.iter().flat_map(|(group, at_destination)| {
@@ -489,7 +489,7 @@ impl OffsetCopy {
 
     /// Removes the records of stopped topics, and now and then the records of groups that the
     /// destination has forgotten.
-    async fn sweep(&mut self, records: &mut Recorded) -> Result<(), Unavailable> {
+    async fn sweep(&mut self, records: &mut RoundRecords) -> Result<(), Unavailable> {
         let mut existing = None;
         if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
             self.swept_at = Instant::now();
@@ -511,6 +511,7 @@ impl OffsetCopy {
                 inherited::is_given_back(topic).then_some(())
             });
 
+        // A record with limits stays, because its group must still be moved back.
         let outdated = all_commits(&records.all).filter(|(topic, group, own)| {
             own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
@@ -612,7 +613,7 @@ impl OffsetCopy {
             })
             .collect();
 
-        let same = unchanged(&context.source, &context.destination, &mirrored).await;
+        let same = unchanged(context.clusters(), &mirrored).await;
         let same = same.unwrap_or_else(|error| {
             stats.without_response("topics of both clusters", &error);
             BTreeSet::new()
@@ -685,16 +686,19 @@ impl OffsetCopy {
             commits.insert(group, chosen);
         }
 
+        // An offset of the source means the same record in the copy only if both logs end alike.
         let mismatches = self.same_logs.mismatches(&self.context, changed).await;
         commits.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
-                // Without any commit the group would go to the end of the log.
+                // The group keeps its commit. A group without one gets the start of the log, because it
+                // would otherwise go to the end and skip records.
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
                     *commit = invalid_commits::commit_of(log_start);
                     destination_offset(group, name).is_none()
                 }
+                // A lower offset only repeats records. A higher one could skip some, so it waits.
                 Some(Mismatch::Unknown) => {
                     let rises =
                         destination_offset(group, name).is_some_and(|at| at < commit.offset);
@@ -702,7 +706,7 @@ impl OffsetCopy {
                         let message = format!(
                             "{name}: the last record of the copy cannot be read at both clusters"
                         );
-                        stats.failed(message, true);
+                        stats.note_retriable(message);
                     }
                     !rises
                 }

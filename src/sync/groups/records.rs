@@ -15,13 +15,13 @@ pub(crate) type Change = (GroupKey, Option<GroupValue>);
 
 /// The records of a mirror that this process coordinates.
 #[derive(Debug)]
-pub(crate) struct Recorded {
+pub(crate) struct RoundRecords {
     states: Handle,
     mirror: Arc<str>,
     pub(crate) all: GroupRecords,
 }
 
-impl Recorded {
+impl RoundRecords {
     pub(crate) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
         Ok(Self {
             all: context.states.group_records(&context.mirror).await?,

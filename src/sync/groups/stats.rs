@@ -59,7 +59,10 @@ impl RoundStats {
             }
             _ => String::new(),
         };
-        self.failed(format!("{what}: {code}{remedy}"), passes(code));
+        self.note(Failure {
+            message: format!("{what}: {code}{remedy}"),
+            is_retriable: passes(code),
+        });
     }
 
     /// Counts a group that cannot get its `commits`, because it has members at the destination. If
@@ -88,15 +91,28 @@ impl RoundStats {
         }
     }
 
+    /// Counts an error that a later round may not have.
+    pub(super) fn note_retriable(&mut self, message: String) {
+        self.note(Failure {
+            message,
+            is_retriable: true,
+        });
+    }
+
+    /// Counts an error that stays until an operator acts.
+    pub(super) fn note_lasting(&mut self, message: String) {
+        self.note(Failure {
+            message,
+            is_retriable: false,
+        });
+    }
+
     /// Counts an error. An error that is not retriable is more important.
-    pub(super) fn failed(&mut self, message: String, is_retriable: bool) {
+    fn note(&mut self, failure: Failure) {
         self.failed += 1;
         let earlier = self.failure.as_ref();
-        if earlier.is_none_or(|earlier| earlier.is_retriable && !is_retriable) {
-            self.failure = Some(Failure {
-                message,
-                is_retriable,
-            });
+        if earlier.is_none_or(|earlier| earlier.is_retriable && !failure.is_retriable) {
+            self.failure = Some(failure);
         }
     }
 
@@ -104,7 +120,10 @@ impl RoundStats {
     /// for all jobs.
     pub(super) fn unreached(&mut self, what: &str, error: &GroupCallError) {
         if let GroupCallError::Refused { api, code } = error {
-            return self.failed(format!("{what}: {api}: {code}"), passes(*code));
+            return self.note(Failure {
+                message: format!("{what}: {api}: {code}"),
+                is_retriable: passes(*code),
+            });
         }
         self.without_response(what, error);
     }

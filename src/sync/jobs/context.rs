@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::Handle;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_kafka::cluster::Cluster;
@@ -65,6 +65,13 @@ impl MirrorContext {
         match side {
             Side::Source => self.source.tools(),
             Side::Destination => self.destination.tools(),
+        }
+    }
+
+    pub(crate) fn clusters(&self) -> BySide<&Cluster> {
+        BySide {
+            source: &self.source,
+            destination: &self.destination,
         }
     }
 

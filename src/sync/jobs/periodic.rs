@@ -1,4 +1,4 @@
-//! The loop of the periodic jobs of a mirror. Must not know a job.
+//! The loops of the periodic jobs of a mirror. Must not know a job.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ pub enum Pause {
     UntilChange(Duration, Option<Instant>),
 }
 
+/// A job that runs in rounds. Each round says when the next one is due.
 pub trait Periodic: Send {
     fn round(&mut self) -> impl Future<Output = Pause> + Send;
 
@@ -58,4 +59,23 @@ pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
         () = context.stop.cancelled() => {}
         () = Box::pin(rounds) => {}
     }
+}
+
+/// Runs `work` after each `pause` while this process coordinates the mirror, until the mirror
+/// stops. Unlike [`repeat`], it begins with the pause, and work that is due at the moment of the
+/// stop still begins.
+pub(crate) async fn repeat_after_pause<F: Future>(
+    context: &MirrorContext,
+    pause: Duration,
+    work: impl Fn() -> F,
+) {
+    let rounds = async move {
+        loop {
+            sleep(pause).await;
+            if context.states.coordinates(&context.mirror) {
+                work().await;
+            }
+        }
+    };
+    context.stop.run_until_cancelled(rounds).await;
 }

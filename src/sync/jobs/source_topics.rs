@@ -31,14 +31,13 @@ pub(crate) fn topic_ids(record: &TopicValue) -> BySide<TopicId> {
 /// # Errors
 /// If a cluster does not respond.
 pub(crate) async fn unchanged(
-    source: &Cluster,
-    destination: &Cluster,
+    clusters: BySide<&Cluster>,
     mirrored: &BTreeMap<Arc<str>, BySide<TopicId>>,
 ) -> Result<BTreeSet<Arc<str>>, ClusterError> {
     let names: Vec<_> = mirrored.keys().cloned().collect();
     let (at_source, at_destination) = tokio::try_join!(
-        source.refresh(Topics::Named(names.clone())),
-        destination.refresh(Topics::Named(names)),
+        clusters.source.refresh(Topics::Named(names.clone())),
+        clusters.destination.refresh(Topics::Named(names)),
     )?;
 
     let same = mirrored.iter().filter(|(name, ids)| {

@@ -46,7 +46,7 @@ impl Additions {
 
     /// Takes a listing of the source. A listing that began before a stop says nothing about this
     /// stop.
-    pub(super) fn listed(&mut self, source: &Listing) {
+    pub(super) fn on_listed(&mut self, source: &Listing) {
         let began = self.listing_began;
         let stops = self.stops.iter_mut();
         for (name, stop) in stops.filter(|(_, stop)| began >= Some(stop.since)) {
@@ -60,7 +60,7 @@ impl Additions {
         }
     }
 
-    pub(super) fn written(&mut self) {
+    pub(super) fn on_written(&mut self) {
         self.is_writing = false;
     }
 

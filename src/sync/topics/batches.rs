@@ -14,45 +14,44 @@ const GATHER: Duration = Duration::from_millis(2);
 /// larger requests.
 const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
 
-/// A controller refuses a request that makes more than 10,000 records.
-const MOST_RECORDS: usize = 5_000;
+/// A controller refuses a request that writes more than 10,000 records to its metadata log.
+const MOST_METADATA_RECORDS: usize = 5_000;
 
 struct OpenBatch<T, R> {
     /// `None` once the request is sent.
     items: Arc<Mutex<Option<Vec<T>>>>,
-    records: usize,
+    metadata_records: usize,
     response: WeakShared<BoxFuture<'static, Arc<R>>>,
 }
 
 /// The requests of one kind that still take items, by their receiver. A request leaves after all of
 /// its items have come, so its response is as new as that of a single request.
-pub(super) struct Batches<T, R>(Mutex<BTreeMap<String, OpenBatch<T, R>>>);
+pub(super) struct RequestBatches<T, R>(Mutex<BTreeMap<String, OpenBatch<T, R>>>);
 
-impl<T, R> Default for Batches<T, R> {
+impl<T, R> Default for RequestBatches<T, R> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
-    /// The response to a request with this item, which makes so many `records`. Only the first
-    /// item's `send` is used.
+impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
+    /// The response to a request that includes `item`. The item makes the controller write so many
+    /// `metadata_records`. Only the `send` of a request's first item is used.
     pub(super) fn join<F: Future<Output = R> + Send>(
         &self,
         receiver: &str,
         item: T,
-        records: usize,
+        metadata_records: usize,
         send: impl FnOnce(Vec<T>) -> F + Send + 'static,
     ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
         let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(batch) = batches
-            .get_mut(receiver)
-            .filter(|batch| batch.records.saturating_add(records) <= MOST_RECORDS)
-            && let Some(response) = batch.response.upgrade()
+        if let Some(batch) = batches.get_mut(receiver).filter(|batch| {
+            batch.metadata_records.saturating_add(metadata_records) <= MOST_METADATA_RECORDS
+        }) && let Some(response) = batch.response.upgrade()
             && let Some(items) = &mut *batch.items.lock().unwrap_or_else(PoisonError::into_inner)
         {
             items.push(item);
-            batch.records += records;
+            batch.metadata_records += metadata_records;
             return response;
         }
 
@@ -78,7 +77,7 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
         if let Some(response) = response.downgrade() {
             let batch = OpenBatch {
                 items,
-                records,
+                metadata_records,
                 response,
             };
             batches.insert(receiver.to_owned(), batch);
@@ -93,13 +92,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn items_share_a_request_until_it_is_full_or_sent() {
-        let batches = Batches::default();
-        let join =
-            |receiver, item: u8, records| batches.join(receiver, item, records, std::future::ready);
+        let batches = RequestBatches::default();
+        let join = |receiver, item: u8, metadata_records| {
+            batches.join(receiver, item, metadata_records, std::future::ready)
+        };
         let dropped = join("a", 1, 1);
         let shared = join("a", 2, 1);
         let other = join("b", 3, 1);
-        let large = join("a", 4, MOST_RECORDS - 1);
+        let large = join("a", 4, MOST_METADATA_RECORDS - 1);
         drop(dropped);
         assert_eq!(
             [

@@ -83,7 +83,8 @@ impl Context {
 
     /// True if the mirror's coordinator is recreating or truncating the topic.
     pub(super) fn is_recreating(&self, topic: &Arc<str>) -> bool {
-        self.record(topic).is_some_and(|r| r.recreating.is_some())
+        self.record(topic)
+            .is_some_and(|record| record.recreating.is_some())
     }
 
     /// True if this process must still record that the copy of a pair is held. Without that record

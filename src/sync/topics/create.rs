@@ -24,6 +24,13 @@ use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
 
+/// What a CreateTopics request is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Create,
+    Validate,
+}
+
 /// Does `step` for a topic that has `partitions` at the source, and waits until all of its
 /// partitions have leaders.
 pub(super) async fn prepare(
@@ -109,11 +116,14 @@ pub(super) async fn create(
     }
 
     let step_error = |error| refused(error, &context.destination.tools(), topic, "Create", factor);
-    if was_refused
-        && let Err(error) = try_to_create(&connection, &mut new, true, &held, context).await
-        && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
-    {
-        return Err(step_error(error));
+    if was_refused {
+        let validated =
+            try_to_create(&connection, &mut new, Purpose::Validate, &held, context).await;
+        if let Err(error) = validated
+            && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+        {
+            return Err(step_error(error));
+        }
     }
 
     let record = context.read_record(topic).await?;
@@ -144,7 +154,8 @@ pub(super) async fn create(
     };
     context.write_record(topic, remembered).await?;
 
-    let error = match try_to_create(&connection, &mut new, false, &held, context).await {
+    let created = try_to_create(&connection, &mut new, Purpose::Create, &held, context).await;
+    let error = match created {
         Ok(left_out) => {
             info!(
                 mirror = %context.mirror, %topic, partitions,
@@ -164,7 +175,8 @@ pub(super) async fn create(
         Err(error) => Some(step_error(error)),
     };
 
-    // If the topic was refused, or somebody else has created it, there is nothing to restore.
+    // If the topic was refused, or somebody else has created it, there is nothing to restore. Only a
+    // record that this call has made is removed.
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
     }
@@ -207,7 +219,9 @@ pub(super) async fn create_from_record(
     context.write_record(topic, record).await?;
 
     new.configs.extend(configs);
-    match try_to_create(&connection, &mut new, false, &BTreeMap::new(), context).await {
+    let held = BTreeMap::new();
+    let created = try_to_create(&connection, &mut new, Purpose::Create, &held, context).await;
+    match created {
         Ok(_) => warn!(
             mirror = %context.mirror, %topic, partitions,
             "stopped topic is created empty and without its source: it has the recorded configs \
@@ -239,10 +253,11 @@ async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
 async fn try_to_create(
     connection: &Connection,
     new: &mut NewTopic,
-    validate_only: bool,
+    purpose: Purpose,
     held: &BTreeMap<Arc<str>, HeldRule>,
     context: &Context,
 ) -> Result<Vec<String>, AdminError> {
+    let validate_only = purpose == Purpose::Validate;
     let limit = context.request_timeout;
     let mut left_out = Vec::new();
     let mut created = if validate_only {

@@ -51,8 +51,9 @@ impl Endings {
         self.records.contains(name) || context.has_ended(name)
     }
 
-    /// A lagging broker can lack a topic, so only the second listing in a row counts.
-    pub(super) fn listed(
+    /// Takes the listings of a round. A lagging broker can lack a topic, so a topic ends only if two
+    /// listings in a row lack it.
+    pub(super) fn on_listed(
         &mut self,
         context: &Arc<Context>,
         source: Option<&Metadata>,
@@ -61,8 +62,12 @@ impl Endings {
     ) {
         self.forget_commands(context, destination, effects);
 
+        // An older process would not remove the records of an ended topic, so none ends during an
+        // upgrade.
         let mut records = context.records();
-        records.retain(|_, _| context.states.all_know_notes());
+        if !context.states.all_know_notes() {
+            records.clear();
+        }
         retain_ended(context, &mut records, source, destination);
         let before = std::mem::replace(&mut self.records, records.keys().cloned().collect());
 
@@ -74,7 +79,9 @@ impl Endings {
             let context = Arc::clone(context);
             let has_source = source.is_some();
             effects.push(Effect::run(async move {
-                Event::Written(end(&context, records, has_source).await.is_ok())
+                Event::Written {
+                    succeeded: end(&context, records, has_source).await.is_ok(),
+                }
             }));
         }
     }
@@ -104,7 +111,9 @@ impl Endings {
             let context = Arc::clone(context);
             effects.push(Effect::run(async move {
                 let forgotten = context.states.forget_commands(&context.mirror, outlived);
-                Event::Written(forgotten.await.is_ok())
+                Event::Written {
+                    succeeded: forgotten.await.is_ok(),
+                }
             }));
         }
     }
@@ -123,6 +132,7 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     let destination = context.destination.refresh(names).await?;
     retain_ended(context, &mut records, source.as_deref(), &destination);
 
+    // A record that has changed meanwhile may be about a new topic of the name, and stays.
     let _lock = context.read_only.exclusive_lock().await;
     let (_, current) = context.states.records_here(&context.mirror).await?;
     records.retain(|name, record| current.get(name) == Some(record));

@@ -22,14 +22,18 @@ pub(super) enum Event {
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by
     /// now.
     Claimed(Arc<str>, Hold),
-    /// A write to the state topic has ended: true if it succeeded.
-    Written(bool),
+    /// A write to the state topic has ended.
+    Written {
+        succeeded: bool,
+    },
     /// The write that ends the wait of stops is over.
     AdditionsEnded,
     /// The topics whose turn the mirror has taken.
     TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
-    /// The write of the commands of a pair is over: true if it succeeded.
-    CommandsStored(bool),
+    /// The write of the commands of a pair has ended.
+    CommandsStored {
+        succeeded: bool,
+    },
     /// The source's state topic is read to its end for the first time.
     SourceStatesLoaded,
     /// The source's state topic has new records.

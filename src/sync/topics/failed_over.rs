@@ -66,8 +66,8 @@ impl FailedOver {
         let mirror = &context.mirror;
         let is_held_back = self.all_stopped
             && !is_own_canary(mirror, name)
-            && model.holds_back(mirror, name, |one, other| {
-                selection.filter().selects_together(one, other)
+            && model.holds_back(mirror, name, |stopped, new| {
+                selection.filter().selects_together(stopped, new)
             });
 
         if is_held_back && context.coordinates() && self.logged.insert(Arc::clone(name)) {
@@ -120,7 +120,9 @@ impl FailedOver {
                          start mirrors it"
                     );
                 }
-                Event::Written(left.is_ok())
+                Event::Written {
+                    succeeded: left.is_ok(),
+                }
             }));
         }
         true

@@ -211,7 +211,8 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
 
-    // The wait can have taken long. Only the coordinator removes the fence.
+    // The wait can have taken long, and this read fails unless the process is still the coordinator.
+    // Every broker denies the named writers by now, so the ACL for all users can go.
     states.records_here(mirror).await?;
     denials.remove(&for_all).await?;
     let changes: Vec<_> = topics
@@ -262,6 +263,7 @@ pub(super) async fn lift(
         return Ok(());
     }
 
+    // These ACLs are in the records of the topics, so they are truemirror's own.
     let _lock = context.read_only.shared_lock().await;
     denials(context).remove(&rules).await?;
     let states = &context.states;

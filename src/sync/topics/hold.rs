@@ -31,23 +31,31 @@ use super::context::Context;
 use super::describe::{at_destination, at_source, count, destination_configs, source_configs};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::{note_first_ends, note_late_start};
-use super::step_error::{StepError, describe_refused, refused};
+use super::step_error::{NO_REPLICATION_FACTOR, StepError, describe_refused, refused};
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
 
 /// How long the leaders may take to show configs that were set.
 const HOLD_DEADLINE: Duration = Duration::from_secs(30);
 
-/// The mirror's coordinator holds a topic that `is_wanted`. All other processes wait for that.
+/// Whether all leaders of a topic have the held configs in force.
+enum LeaderConfigs {
+    /// They have, and this is the smallest of their `max.message.bytes`.
+    Held { max_message_bytes: usize },
+    /// The text says why a leader does not count as holding them.
+    NotHeld(String),
+}
+
+/// The mirror's coordinator holds a topic that `is_mirrored`. All other processes wait for that.
 pub(super) async fn hold_or_wait(
     context: &Context,
     topic: &Arc<str>,
     ids: BySide<TopicId>,
     partitions: i32,
-    is_wanted: bool,
+    is_mirrored: bool,
 ) -> Result<Hold, StepError> {
     let elsewhere = wait_for_hold(context, topic);
-    if is_wanted {
+    if is_mirrored {
         let here = hold(context, topic, ids);
         let elsewhere = async {
             let held = elsewhere.await?;
@@ -171,25 +179,10 @@ async fn hold(
             .map_err(|error| hold_refused(error, &context.destination.tools(), topic, &missing))?;
     }
 
-    let held = wait_until_held(context, topic, &original, &recorded).await?;
-    let max_message_bytes = held.map_err(|reason| {
-        StepError::Refused(
-            Reason::new(
-                Code::ConfigsNotHeld,
-                format!(
-                    "the configs that a mirrored topic needs are not in force after {} s: {reason}",
-                    HOLD_DEADLINE.as_secs()
-                ),
-            )
-            .with_remedy(format!(
-                "something may change them back: look at the topic with {}",
-                context
-                    .destination
-                    .tools()
-                    .topic_configs("--describe", topic)
-            )),
-        )
-    })?;
+    let max_message_bytes = match wait_until_held(context, topic, &original, &recorded).await? {
+        LeaderConfigs::Held { max_message_bytes } => max_message_bytes,
+        LeaderConfigs::NotHeld(cause) => return Err(not_held(context, topic, &cause)),
+    };
     if !missing.is_empty() {
         let set: Vec<_> = missing
             .iter()
@@ -213,6 +206,19 @@ async fn hold(
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.effective),
     })
+}
+
+fn not_held(context: &Context, topic: &str, cause: &str) -> StepError {
+    let facts = format!(
+        "the configs that a mirrored topic needs are not in force after {} s: {cause}",
+        HOLD_DEADLINE.as_secs()
+    );
+    let describe = context
+        .destination
+        .tools()
+        .topic_configs("--describe", topic);
+    let remedy = format!("something may change them back: look at the topic with {describe}");
+    StepError::Refused(Reason::new(Code::ConfigsNotHeld, facts).with_remedy(remedy))
 }
 
 /// Records the facts that later steps need about the start of this copy, unless an earlier hold has
@@ -260,7 +266,13 @@ async fn ensure_restorable(
         .is_none_or(|code| code == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     {
         let tools = context.destination.tools();
-        return Err(refused(error, &tools, topic, "AlterConfigs", -1));
+        return Err(refused(
+            error,
+            &tools,
+            topic,
+            "AlterConfigs",
+            NO_REPLICATION_FACTOR,
+        ));
     }
     Ok(())
 }
@@ -287,58 +299,56 @@ async fn inherit_commits(
     Ok(written.await?)
 }
 
-/// Waits until every leader shows the held configs. The mirror's coordinator, another sidecar, puts
-/// them in force.
+/// Waits until every leader shows the held configs. Another process coordinates the mirror, and
+/// puts them in force.
 async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, StepError> {
     let source = source_configs(context, topic).await?;
     let recorded = context.record(topic).unwrap_or_default().restored_configs;
-    let held = wait_until_held(context, topic, &source, &recorded).await?;
-    if held.is_ok() {
-        wait_for_take_over(context, topic).await?;
-    }
 
-    let hold = |max_message_bytes| Hold {
-        max_message_bytes,
-        tombstones_kept: tombstones_kept(&source.in_force),
-    };
-    held.map(hold).map_err(|reason| {
-        StepError::Waiting(format!(
-            "the process that coordinates the mirror has not set the held configs yet: {reason}"
-        ))
-    })
+    match wait_until_held(context, topic, &source, &recorded).await? {
+        LeaderConfigs::Held { max_message_bytes } => {
+            wait_for_take_over(context, topic).await?;
+            Ok(Hold {
+                max_message_bytes,
+                tombstones_kept: tombstones_kept(&source.in_force),
+            })
+        }
+        LeaderConfigs::NotHeld(cause) => Err(StepError::Waiting(format!(
+            "the process that coordinates the mirror has not set the held configs yet: {cause}"
+        ))),
+    }
 }
 
-/// Waits until every leader has the held configs in force. After a while, returns why one leader
-/// has not.
+/// Waits until every leader has the held configs in force, at most for [`HOLD_DEADLINE`].
 async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
     recorded: &[ConfigChange],
-) -> Result<Result<usize, String>, StepError> {
+) -> Result<LeaderConfigs, StepError> {
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     loop {
-        let shown = leaders_hold(context, topic, source, recorded).await?;
-        if shown.is_ok() || !polls.next().await {
+        let shown = ask_leaders(context, topic, source, recorded).await?;
+        if matches!(shown, LeaderConfigs::Held { .. }) || !polls.next().await {
             return Ok(shown);
         }
     }
 }
 
-/// The smallest `max.message.bytes` of the topic's leaders, or why a leader lacks the held configs.
-/// Another broker's response does not say how a leader treats a batch.
-async fn leaders_hold(
+/// Asks each leader of the topic for its configs. Another broker's response does not say how a
+/// leader treats a batch.
+async fn ask_leaders(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
     recorded: &[ConfigChange],
-) -> Result<Result<usize, String>, StepError> {
+) -> Result<LeaderConfigs, StepError> {
     let listed = context.destination.leaders();
     let partitions = listed.topics.get(topic).map(|topic| &topic.partitions);
     let partitions = partitions.filter(|partitions| !partitions.is_empty());
     let Some(partitions) = partitions else {
         context.destination.request_refresh();
-        return Ok(Err("no leaders are known".into()));
+        return Ok(LeaderConfigs::NotHeld("no leaders are known".into()));
     };
     let leaders: Option<BTreeSet<_>> = partitions
         .values()
@@ -346,7 +356,7 @@ async fn leaders_hold(
         .collect();
     let Some(leaders) = leaders else {
         context.destination.request_refresh();
-        return Ok(Err("a partition has no leader".into()));
+        return Ok(LeaderConfigs::NotHeld("a partition has no leader".into()));
     };
 
     let mut smallest = i64::MAX;
@@ -355,7 +365,7 @@ async fn leaders_hold(
             Ok(connection) => connection,
             Err(error) => {
                 context.destination.request_refresh();
-                return Ok(Err(chain(&error).to_string()));
+                return Ok(LeaderConfigs::NotHeld(chain(&error).to_string()));
             }
         };
 
@@ -364,14 +374,16 @@ async fn leaders_hold(
         let shown = match described {
             Ok(Ok(configs)) => configs,
             Ok(Err(refusal)) if refusal.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-                return Ok(Err(format!("broker {leader}: {refusal}")));
+                return Ok(LeaderConfigs::NotHeld(format!(
+                    "broker {leader}: {refusal}"
+                )));
             }
             Ok(Err(refusal)) => {
                 let tools = context.destination.tools();
                 return Err(describe_refused(&tools, topic, refusal));
             }
             Err(StepError::Waiting(reason) | StepError::Unreached(reason)) => {
-                return Ok(Err(format!("broker {leader}: {reason}")));
+                return Ok(LeaderConfigs::NotHeld(format!("broker {leader}: {reason}")));
             }
             Err(refused) => return Err(refused),
         };
@@ -383,13 +395,14 @@ async fn leaders_hold(
         let missing = to_be_held(&source, &shown, recorded, exclude);
         if let Some((key, value)) = missing.first() {
             let actual = shown.effective.get(key).map_or("nothing", |actual| actual);
-            return Ok(Err(format!(
+            return Ok(LeaderConfigs::NotHeld(format!(
                 "broker {leader} has {key}={actual} instead of {value}"
             )));
         }
         smallest = smallest.min(max_message_bytes(&shown.effective).unwrap_or(i64::MAX));
     }
-    Ok(Ok(usize::try_from(smallest).unwrap_or(usize::MAX)))
+    let max_message_bytes = usize::try_from(smallest).unwrap_or(usize::MAX);
+    Ok(LeaderConfigs::Held { max_message_bytes })
 }
 
 fn hold_refused(
@@ -402,7 +415,7 @@ fn hold_refused(
     let configs = missing
         .iter()
         .map(|(key, value)| format!("{key}=[{value}]"));
-    match refused(error, tools, topic, "AlterConfigs", -1) {
+    match refused(error, tools, topic, "AlterConfigs", NO_REPLICATION_FACTOR) {
         StepError::Refused(reason) => StepError::Refused(reason.with_remedy(format!(
             "or set these configs by hand: {} --add-config {}",
             tools.topic_configs("--alter", topic),

@@ -70,14 +70,14 @@ use self::describe::count;
 use self::endings::Endings;
 use self::events::{Effect, Effects, Event, Listing, StepResult, Work};
 use self::failed_over::FailedOver;
-use self::schedule::{Publication, RETRIES, Schedule, source_timeout};
+use self::schedule::{Publication, RETRIES, Timers, source_timeout};
 use self::selection::Selection;
 use self::source_id::SourceId;
 use self::source_states::SourceStates;
 use self::step_error::StepError;
 use self::steps::StepQueue;
 use self::table::TopicTable;
-use self::topic::{Identity, Topic};
+use self::topic::{ListedIdentity, Topic};
 use self::turns::{Admission, Turns};
 use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
@@ -176,7 +176,7 @@ struct TopicReconciler {
     turns: Turns,
     endings: Endings,
     deletion: Deletion,
-    schedule: Schedule,
+    schedule: Timers,
     steps: StepQueue,
     effects: Effects,
     running: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -237,7 +237,7 @@ impl TopicReconciler {
             turns: Turns::default(),
             endings: Endings::default(),
             deletion: Deletion::default(),
-            schedule: Schedule::new(),
+            schedule: Timers::new(),
             steps: StepQueue::default(),
             effects: Effects::new(),
             running: FuturesUnordered::new(),
@@ -379,23 +379,23 @@ impl TopicReconciler {
             Event::StepEnded(name, result) => self.on_step_ended(&name, result),
             Event::Claimed(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
-                    topic.claimed(&self.context, hold, &mut self.effects);
+                    topic.on_claimed(&self.context, hold, &mut self.effects);
                 }
             }
-            Event::Written(false) => self.schedule.retry(),
-            Event::Written(true) | Event::SourceStatesClosed => {}
-            Event::AdditionsEnded => self.additions.written(),
+            Event::Written { succeeded: false } => self.schedule.retry(),
+            Event::Written { succeeded: true } | Event::SourceStatesClosed => {}
+            Event::AdditionsEnded => self.additions.on_written(),
             Event::TurnsTaken(result) => {
-                let has_started_topic = self.turns.taken(&self.context, result);
+                let has_started_topic = self.turns.on_taken(&self.context, result);
                 if has_started_topic {
                     self.schedule.round_within(Duration::ZERO);
                 } else {
                     self.schedule.retry();
                 }
             }
-            Event::CommandsStored(is_stored) => {
-                self.turns.stored();
-                if !is_stored {
+            Event::CommandsStored { succeeded } => {
+                self.turns.on_stored();
+                if !succeeded {
                     self.schedule.retry();
                 }
             }
@@ -457,7 +457,7 @@ impl TopicReconciler {
             destination,
         } = listings;
         self.schedule.round_listed(self.mirror.refresh_interval);
-        self.additions.listed(source);
+        self.additions.on_listed(source);
 
         if let (Ok(source), Ok(destination)) = (source, destination)
             && let Some(cluster_id) = source.cluster_id.clone()
@@ -556,7 +556,7 @@ impl TopicReconciler {
             }
         }
         self.turns.round_ended(context, &mut self.effects);
-        self.topics.missed(context, source, &mut self.effects);
+        self.topics.on_missed(context, source, &mut self.effects);
 
         self.is_known = true;
         self.set_metadata_topics();
@@ -566,7 +566,7 @@ impl TopicReconciler {
     /// `source`.
     fn take_destination(&mut self, source: Option<&Metadata>, destination: &Metadata) {
         self.endings
-            .listed(&self.context, source, destination, &mut self.effects);
+            .on_listed(&self.context, source, destination, &mut self.effects);
         for (_, topic) in self.topics.iter_mut() {
             topic.take_as_listed(&self.context, source, destination, &mut self.effects);
         }
@@ -612,7 +612,7 @@ impl TopicReconciler {
                 .history(context, name, ids, count(original))
         });
         let topic = self.topics.get_or_insert(name);
-        let is_idle = topic.listed(context, original, history.unwrap_or_default(), effects);
+        let is_idle = topic.on_listed(context, original, history.unwrap_or_default(), effects);
         if !is_idle {
             return;
         }
@@ -621,12 +621,12 @@ impl TopicReconciler {
         }
 
         match topic.identify(context, original, copy, effects) {
-            Identity::Same => {
+            ListedIdentity::Same => {
                 let reverse_mirror = self.source_states.reverse_mirror(context, name);
                 topic.reconcile(context, count(original), copy, reverse_mirror, effects);
             }
-            Identity::Other => {}
-            Identity::Recovered => effects.push(self.topics.forget(context, name)),
+            ListedIdentity::Other => {}
+            ListedIdentity::Recovered => effects.push(self.topics.forget(context, name)),
         }
     }
 

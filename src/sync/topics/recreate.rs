@@ -1,7 +1,16 @@
-//! Deletes a destination topic that differs from its source, and creates it anew, or has the
-//! records removed that only it has. The mirror's coordinator does this, and all other sidecars
-//! follow. Must not decide: `domain::failback::recreate` does. Must never delete a topic by its
-//! name.
+//! Repairs a destination topic that differs from its source: deletes it and creates it anew, or has
+//! `truncate` remove the records that only it has. The mirror's coordinator does this, and all
+//! other processes follow. Must not decide: `domain::failback::recreate` does. Must never delete a
+//! topic by its name.
+//!
+//! # Why a deletion is safe
+//!
+//! - The topic is marked in the state topic first, and every owner has recorded that it stands
+//!   still. So truemirror does not append any more.
+//! - Both logs are compared again after the rescue, if one is configured, and still differ.
+//! - No transaction is open, and the planner has proved that the topic is a standby.
+//! - The record of the topic is read last, under the coordinator's lease, and still has the mark.
+//! - The request names the topic id, so it cannot hit a later topic of the same name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +21,7 @@ use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
@@ -26,9 +36,9 @@ use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
-use super::rescue::{Which, save_records};
-use super::restraint::{note_repair, restraint};
-use super::step_error::{StepError, refused};
+use super::rescue::{RescueScope, save_records};
+use super::restraint::{destination_ends, note_repair, restraint};
+use super::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back,
@@ -44,11 +54,11 @@ const DRAIN: Duration = Duration::from_secs(1);
 /// How long the destination may take to delete a topic. After that, the step is retried.
 const GONE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Most acts in one step. One recreation takes four.
-const ACTS: usize = 10;
+/// The most acts in one step. A recreation takes four: mark, delete, create, and remove the mark.
+const MOST_ACTS: usize = 10;
 
 /// How an act on the old topic has ended.
-enum Acted {
+enum ActOutcome {
     /// The next act follows.
     Continue,
     /// The topic stays. Its partitions begin anew with this reason.
@@ -63,7 +73,7 @@ pub(super) async fn recreate(
     source_topic_id: TopicId,
     history: Vec<CommonRecords>,
 ) -> Result<Option<Ready>, StepError> {
-    let outcome = act(context, topic, source_topic_id, &history).await;
+    let outcome = run_acts(context, topic, source_topic_id, &history).await;
     // A former coordinator must not write over the reasons of its successor.
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
@@ -75,7 +85,8 @@ pub(super) async fn recreate(
     outcome
 }
 
-async fn act(
+/// Reads the facts and does the next act, until the repair has ended or must wait.
+async fn run_acts(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
@@ -86,7 +97,7 @@ async fn act(
         destination,
     };
 
-    for _ in 0..ACTS {
+    for _ in 0..MOST_ACTS {
         let record = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
         let copy = at_destination(context, topic).await?;
@@ -102,7 +113,7 @@ async fn act(
             Next::Nothing => return show_obstacle(context, topic, None).await.map(|()| None),
             Next::Withdraw { topic_id } => {
                 give_partitions_back(context, topic).await?;
-                set_mark(context, topic, ids(topic_id), false).await?;
+                remove_mark(context, topic, ids(topic_id)).await?;
                 info!(
                     mirror = %context.mirror, %topic, %topic_id,
                     "destination topic is kept: the topic was paused or stopped, or on_divergence \
@@ -121,8 +132,9 @@ async fn act(
                 if new_copy.topic_id != topic_id {
                     continue;
                 }
-                note_repair(context, topic, true).await?;
-                set_mark(context, topic, ids(topic_id), false).await?;
+                // The new topic is empty, so it has no ends to record.
+                note_repair(context, topic, Ends::new()).await?;
+                remove_mark(context, topic, ids(topic_id)).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
                 return Ok(Some(Ready {
                     destination_topic_id: topic_id,
@@ -138,8 +150,12 @@ async fn act(
         }
 
         let Some(copy) = copy else { continue };
-        // A removal first checks that truemirror may write the topic again.
+        // The removal checks that truemirror may write to the topic afterwards, so a write fence
+        // must be taken over before.
         Box::pin(take_over(context, topic)).await?;
+
+        // The configs of the destination's owner are recorded before their topic is deleted. The
+        // record has changed then, so the facts are read again.
         let deletes = matches!(step, Next::Delete { .. });
         if deletes && own_configs::record(context, topic, &record).await? {
             continue;
@@ -154,14 +170,7 @@ async fn act(
             at_destination: &copy,
             states: &partitions,
             shared: history,
-            compaction: &compaction::notes(
-                context,
-                topic,
-                BySide {
-                    source: source_topic_id,
-                    destination: copy.topic_id,
-                },
-            ),
+            compaction: &compaction::notes(context, topic, ids(copy.topic_id)),
             restored_configs: &record.restored_configs,
             has_write_fence: false,
         };
@@ -170,7 +179,7 @@ async fn act(
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,
             Next::Truncate { .. } => Box::pin(truncate(context, &subject))
                 .await
-                .map(|()| Acted::Kept(REMOVED)),
+                .map(|()| ActOutcome::Kept(REMOVED)),
             _ => Box::pin(save_and_delete(context, &subject, &record)).await,
         };
 
@@ -179,19 +188,20 @@ async fn act(
         // The act can have taken long. Only the coordinator writes its result.
         context.read_record(topic).await?;
         match acted {
-            Ok(Acted::Continue) => continue,
-            Ok(Acted::Kept(reason)) => {
+            Ok(ActOutcome::Continue) => continue,
+            Ok(ActOutcome::Kept(reason)) => {
                 if matches!(step, Next::Truncate { .. }) {
-                    note_repair(context, topic, false).await?;
+                    let ends = destination_ends(context, topic).await?;
+                    note_repair(context, topic, ends).await?;
                 }
                 begin_anew(context, topic, topic_id, reason).await?;
                 // Owners begin anew when the record of the topic has its id and no mark.
-                set_mark(context, topic, ids(topic_id), false).await?;
+                remove_mark(context, topic, ids(topic_id)).await?;
             }
             Err(RepairError::Fatal(obstacle)) => {
                 // Under the mark, the owners would replace the reason and begin again.
                 if is_marked {
-                    set_mark(context, topic, ids(topic_id), false).await?;
+                    remove_mark(context, topic, ids(topic_id)).await?;
                 }
                 give_up(context, topic, topic_id, &obstacle).await?;
             }
@@ -215,7 +225,15 @@ async fn create_again(
 ) -> Result<i32, StepError> {
     let error = match at_source(context, topic, source_topic_id).await {
         Ok(original) => {
-            create(context, topic, count(&original), source_topic_id, false).await?;
+            let was_refused = false;
+            create(
+                context,
+                topic,
+                count(&original),
+                source_topic_id,
+                was_refused,
+            )
+            .await?;
             return Ok(count(&original));
         }
         Err(error) => error,
@@ -245,12 +263,12 @@ async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, St
     }
 }
 
-fn kept_equal(subject: &Subject<'_>) -> Acted {
+fn kept_equal(subject: &Subject<'_>) -> ActOutcome {
     info!(
         mirror = %subject.settings.mirror, topic = %subject.name,
         "destination topic is kept: a second comparison does not find the recorded difference"
     );
-    Acted::Kept(
+    ActOutcome::Kept(
         "a second comparison has found no difference: truemirror keeps the destination topic and \
          goes on",
     )
@@ -258,7 +276,7 @@ fn kept_equal(subject: &Subject<'_>) -> Acted {
 
 /// Marks the topic if it still differs, and if its repair can be completed. Until then its other
 /// partitions go on.
-async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, RepairError> {
+async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, RepairError> {
     let topic = subject.name;
     let topic_id = subject.at_destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
@@ -305,9 +323,9 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
         source: subject.at_source.topic_id,
         destination: topic_id,
     };
-    set_mark(context, topic, ids, true).await?;
+    set_mark(context, topic, ids).await?;
     show_obstacle(context, topic, None).await?;
-    Ok(Acted::Continue)
+    Ok(ActOutcome::Continue)
 }
 
 /// Saves the records that only the destination has, reads all facts again, and deletes the topic.
@@ -315,7 +333,7 @@ async fn save_and_delete(
     context: &Context,
     subject: &Subject<'_>,
     marked: &TopicValue,
-) -> Result<Acted, RepairError> {
+) -> Result<ActOutcome, RepairError> {
     let topic = subject.name;
     let copy = subject.at_destination;
     let source_topic_id = subject.at_source.topic_id;
@@ -325,9 +343,10 @@ async fn save_and_delete(
     if context.settings.rescue {
         saved_ends = Some(subject.ends(Side::Destination).await?);
         let own = subject.own_offsets().await?;
-        save_records(context, subject, marked, Which::Topic(&own)).await?;
+        save_records(context, subject, marked, RescueScope::Topic(&own)).await?;
     }
 
+    // Without its original, the copy may be the only log that still has the records.
     at_source(context, topic, source_topic_id).await?;
     // An operator's `recover` removes the recorded differences, so all partitions count.
     if !differs(subject, subject.common_partitions().collect()).await? {
@@ -343,28 +362,49 @@ async fn save_and_delete(
     if let Some(saved) = saved_ends
         && saved != subject.ends(Side::Destination).await?
     {
-        return Ok(Acted::Continue);
+        return Ok(ActOutcome::Continue);
     }
 
     delete(context, topic, copy.topic_id, standby).await?;
-    Ok(Acted::Continue)
+    Ok(ActOutcome::Continue)
 }
 
-/// Sets or removes the mark under which the owners of the topic's partitions stand still.
+/// Sets the mark under which the owners of the topic's partitions stand still.
 async fn set_mark(
     context: &Context,
     topic: &Arc<str>,
     ids: BySide<TopicId>,
-    recreating: bool,
+) -> Result<(), StepError> {
+    let is_marked = true;
+    write_mark(context, topic, ids, is_marked).await
+}
+
+/// Removes the mark, and records the id of the destination topic with which the owners go on.
+async fn remove_mark(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: BySide<TopicId>,
+) -> Result<(), StepError> {
+    let is_marked = false;
+    write_mark(context, topic, ids, is_marked).await
+}
+
+async fn write_mark(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: BySide<TopicId>,
+    is_marked: bool,
 ) -> Result<(), StepError> {
     let mirror = Arc::clone(&context.mirror);
     let name = Arc::clone(topic);
-    let marked = context
-        .states
-        .mark_topic(mirror, name, (ids.source, ids.destination), recreating)
-        .await;
+    let ids = (ids.source, ids.destination);
+
     // The write is refused if an operator was faster. The next check sees that.
-    Ok(marked.map(drop)?)
+    let _is_written = context
+        .states
+        .mark_topic(mirror, name, ids, is_marked)
+        .await?;
+    Ok(())
 }
 
 /// Deletes the topic with this id, if the state topic still wants that and this process still has
@@ -385,10 +425,17 @@ async fn delete(
         Ok(()) => {
             info!(mirror = %context.mirror, %topic, %topic_id, "destination topic deleted");
         }
+        // An earlier attempt has deleted it.
         Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_ID) => {}
         Err(error) => {
             let tools = context.destination.tools();
-            return Err(refused(error, &tools, topic, "Delete", -1));
+            return Err(refused(
+                error,
+                &tools,
+                topic,
+                "Delete",
+                NO_REPLICATION_FACTOR,
+            ));
         }
     }
 

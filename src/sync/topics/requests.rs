@@ -16,21 +16,21 @@ use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 
-use super::batches::Batches;
+use super::batches::RequestBatches;
 use super::step_error::StepError;
 
 type ByTopic<T> = BTreeMap<Arc<str>, T>;
 type Outcomes = Result<ByTopic<Result<(), Refusal>>, RequestError>;
-type Names<R> = Batches<Arc<str>, Result<R, StepError>>;
+type Names<R> = RequestBatches<Arc<str>, Result<R, StepError>>;
 
 #[derive(Default)]
 pub(super) struct Requests {
     metadata: Names<Arc<Metadata>>,
     configs: Names<ByTopic<Result<Configs, Refusal>>>,
     ends: Names<ByTopic<Ends>>,
-    creations: Batches<NewTopic, Outcomes>,
-    changes: Batches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
-    catch_ups: Batches<(), ()>,
+    creations: RequestBatches<NewTopic, Outcomes>,
+    changes: RequestBatches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
+    catch_ups: RequestBatches<(), ()>,
 }
 
 impl Requests {
@@ -95,13 +95,14 @@ impl Requests {
         topic: &NewTopic,
         timeout: Duration,
     ) -> Result<(), AdminError> {
-        let records = usize::try_from(topic.partitions).unwrap_or(0) + topic.configs.len() + 1;
+        let metadata_records =
+            usize::try_from(topic.partitions).unwrap_or(0) + topic.configs.len() + 1;
         let broker = connection.clone();
         let send = async move |topics: Vec<_>| create_topics(&broker, &topics, timeout).await;
 
         let batch = self
             .creations
-            .join(connection.peer(), topic.clone(), records, send);
+            .join(connection.peer(), topic.clone(), metadata_records, send);
         outcome(&*batch.await, "CreateTopics", &topic.name)
     }
 
@@ -113,7 +114,7 @@ impl Requests {
         timeout: Duration,
     ) -> Result<(), AdminError> {
         let broker = connection.clone();
-        let records = changes.len();
+        let metadata_records = changes.len();
         let send = async move |topics: Vec<(Arc<str>, Vec<ConfigChange>)>| {
             let topics: Vec<_> = topics
                 .iter()
@@ -123,7 +124,9 @@ impl Requests {
         };
 
         let item = (Arc::clone(topic), changes);
-        let batch = self.changes.join(connection.peer(), item, records, send);
+        let batch = self
+            .changes
+            .join(connection.peer(), item, metadata_records, send);
         outcome(&*batch.await, "IncrementalAlterConfigs", topic)
     }
 

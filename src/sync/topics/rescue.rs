@@ -23,12 +23,12 @@ use super::describe::{at_destination, count};
 use super::reasons::show_obstacle;
 use super::step_error::{StepError, refused};
 
-/// A rescue that runs for so long has passed an earlier obstacle.
+/// Once a rescue has run for so long, an earlier obstacle is removed from the partitions' reasons.
 const UNDER_WAY: Duration = Duration::from_secs(3);
 
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Which<'a> {
+pub(super) enum RescueScope<'a> {
     /// The records from these offsets on, and all records that are written meanwhile. The whole
     /// topic is to be deleted.
     Topic(&'a [(i32, i64)]),
@@ -42,12 +42,12 @@ pub(super) async fn save_records(
     context: &Context,
     subject: &Subject<'_>,
     record: &TopicValue,
-    which: Which<'_>,
+    scope: RescueScope<'_>,
 ) -> Result<(), StepError> {
     let topic = subject.name;
     let rescue_topic = choose_rescue_topic(context, subject, record).await?;
     let parts = subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms);
-    let step_error = |error| failed(context, topic, &rescue_topic, error);
+    let step_error = |error| rescue_error(context, topic, &rescue_topic, error);
     let rescue = Rescue::new(parts).map_err(step_error)?;
 
     let goes_on = async {
@@ -58,7 +58,7 @@ pub(super) async fn save_records(
     };
     let saved = tokio::select! {
         biased;
-        saved = Box::pin(save(&rescue, which)) => saved,
+        saved = Box::pin(save(&rescue, scope)) => saved,
         never = goes_on => never,
     };
     rescue.close().await;
@@ -66,6 +66,7 @@ pub(super) async fn save_records(
     match saved.map_err(step_error)? {
         // An earlier pass of a truncation has saved records.
         0 if at_destination(context, &rescue_topic).await?.is_some() => Ok(()),
+        // Nothing was saved and no rescue topic exists, so its name need not stay recorded.
         0 => record_name(context, topic, None).await,
         records => {
             info!(
@@ -96,10 +97,10 @@ async fn choose_rescue_topic(
     Ok(name)
 }
 
-async fn save(rescue: &Rescue, which: Which<'_>) -> Result<u64, RescueError> {
-    match which {
-        Which::Topic(offsets) => rescue.save_topic(&offsets.iter().copied().collect()).await,
-        Which::From(offsets) => {
+async fn save(rescue: &Rescue, scope: RescueScope<'_>) -> Result<u64, RescueError> {
+    match scope {
+        RescueScope::Topic(offsets) => rescue.save_topic(&offsets.iter().copied().collect()).await,
+        RescueScope::From(offsets) => {
             let mut records = 0_u64;
             for (index, from) in offsets {
                 records = records.saturating_add(rescue.save_partition(*index, *from).await?);
@@ -121,7 +122,12 @@ async fn record_name(
 }
 
 /// Why the topic is not deleted yet, with the remedy.
-fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
+fn rescue_error(
+    context: &Context,
+    topic: &str,
+    rescue_topic: &str,
+    error: RescueError,
+) -> StepError {
     const UNSAVED: &str = "the records that only the destination has are not saved yet";
     let tools = context.destination.tools();
     let prefix = rescue_prefix(topic);

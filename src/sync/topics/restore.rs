@@ -19,7 +19,7 @@ use truemirror_kafka::cluster::{Lane, Topics};
 use super::context::Context;
 use super::describe::{at_destination, destination_configs};
 use super::hand_over;
-use super::step_error::{StepError, refused};
+use super::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 use crate::configs::alter::alter;
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
@@ -73,8 +73,8 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
     restored
 }
 
-/// Restores many stopped topics with shared requests, in the order of [`restore`]. Leaves every
-/// special case and every error to it.
+/// Restores many stopped topics with shared requests, in the order of [`restore`]. Skips a topic
+/// that is a special case: [`restore`] runs for each topic afterwards, and also reports errors.
 pub(super) async fn restore_together(
     context: &Context,
     topics: &[Arc<str>],
@@ -184,7 +184,13 @@ async fn restore_configs(
             refusal,
         };
         let tools = context.destination.tools();
-        return Err(refused(error, &tools, topic, "AlterConfigs", -1));
+        return Err(refused(
+            error,
+            &tools,
+            topic,
+            "AlterConfigs",
+            NO_REPLICATION_FACTOR,
+        ));
     }
 
     if !altered.refused.is_empty() {

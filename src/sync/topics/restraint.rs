@@ -59,7 +59,10 @@ fn only_original_below(
     context.upstream.only_original_below(&partition, ids)
 }
 
-async fn destination_ends(context: &Context, topic: &Arc<str>) -> Result<Ends, StepError> {
+pub(super) async fn destination_ends(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Ends, StepError> {
     let requests = &context.requests;
     requests
         .ends(&context.destination, topic, OffsetKind::HighWatermark)
@@ -104,30 +107,25 @@ pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Resu
 pub(super) async fn note_repair(
     context: &Context,
     topic: &Arc<str>,
-    is_recreated: bool,
+    ends: Ends,
 ) -> Result<(), StepError> {
-    let ends = if is_recreated {
-        Ends::new()
-    } else {
-        destination_ends(context, topic).await?
-    };
     context.set_note(topic, Note::Repaired(ends)).await?;
     context.remove_note(topic, NoteKind::RepairAllowed).await
 }
 
-/// Why the topic must stay.
+/// Why no repair may remove records of the topic; `None` if nothing speaks against it.
 pub(super) async fn restraint(
     context: &Context,
     topic: &Arc<str>,
     states: &[(i32, PartitionValue)],
 ) -> Result<Option<Restraint>, StepError> {
-    let note = |note| {
+    let read_note = |kind| {
         context
             .states
-            .note_here(&context.mirror, note, Arc::clone(topic))
+            .note_here(&context.mirror, kind, Arc::clone(topic))
     };
-    let repaired = note(NoteKind::Repaired).await?;
-    let is_allowed = note(NoteKind::RepairAllowed).await?.is_some();
+    let repaired = read_note(NoteKind::Repaired).await?;
+    let is_allowed = read_note(NoteKind::RepairAllowed).await?.is_some();
     let pair = context.upstream.model().zip(context.pair());
     let never_copied = pair.map_or(0, |(source_model, pair)| {
         source_model.never_copied(pair, topic)
@@ -140,10 +138,8 @@ pub(super) async fn restraint(
 
     let mut differing = BTreeSet::new();
     for (index, value) in states {
-        let Some(offset) = divergence(value)
-            .map(|divergence| divergence.offset)
-            .filter(|offset| *offset >= 0)
-        else {
+        let offset = divergence(value).map(|divergence| divergence.offset);
+        let Some(offset) = offset.filter(|offset| *offset >= 0) else {
             continue;
         };
         differing.insert(*index);
@@ -159,7 +155,7 @@ pub(super) async fn restraint(
             never_copied,
         };
 
-        // The log is read only if its writer matters.
+        // `difference` assumes that a client wrote the record. The log is read only if that matters.
         if !is_allowed && difference.restraint().is_some() {
             let is_of_client = is_of_client(context, topic, *index, offset).await?;
             let difference = Difference {

@@ -17,7 +17,7 @@ pub(super) const RETRIES: Backoff = Backoff {
 
 /// The timers of the reconciler.
 #[derive(Debug)]
-pub(super) struct Schedule {
+pub(super) struct Timers {
     /// `None` while the listing of a round runs.
     round: Option<Instant>,
     /// `None` if the state topic has not changed.
@@ -28,7 +28,7 @@ pub(super) struct Schedule {
     retried_rounds: u32,
 }
 
-impl Schedule {
+impl Timers {
     pub(super) fn new() -> Self {
         Self {
             round: Some(Instant::now()),

@@ -114,9 +114,12 @@ impl Selection {
         Some(Effect::run(async move {
             let name = Arc::clone(&mirror);
             let topics = excluded.clone();
-            let stopped = states.change_topics(name, topics, TopicChange::Stop, None, false);
+            let seen_offset = None;
+            let dry_run = false;
+            let stopped =
+                states.change_topics(name, topics, TopicChange::Stop, seen_offset, dry_run);
             let Ok(stopped) = stopped.await else {
-                return Event::Written(false);
+                return Event::Written { succeeded: false };
             };
 
             for (topic, stopped) in excluded.iter().zip(stopped) {
@@ -129,7 +132,7 @@ impl Selection {
                     );
                 }
             }
-            Event::Written(true)
+            Event::Written { succeeded: true }
         }))
     }
 }

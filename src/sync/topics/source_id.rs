@@ -112,7 +112,9 @@ impl SourceId {
         };
         Ok(Some(Effect::run(async move {
             let written = states.record_identity(mirror, identity);
-            Event::Written(written.await.is_ok())
+            Event::Written {
+                succeeded: written.await.is_ok(),
+            }
         })))
     }
 }

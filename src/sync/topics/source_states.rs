@@ -1,5 +1,5 @@
-//! Reads the state topic of the source's own sidecars: they may mirror the same topics in the other
-//! direction. Must not write to it.
+//! Reads the state topic at the source: its mirrors may copy the same topics in the other direction.
+//! Must not write to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +20,29 @@ use super::events::{Effect, Effects, Event};
 /// How long to wait for the source's state topic. After that, topics are begun without it.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The source's read model, and since when it is read. `None` if the source has no state topic.
+/// The state topic at the source, as far as it is read.
 #[derive(Debug, Default)]
-pub(super) struct SourceStates(Option<(ReadModel, Instant)>);
+pub(super) struct SourceStates {
+    /// `None` if the source has no state topic.
+    reading: Option<Reading>,
+}
+
+#[derive(Debug)]
+struct Reading {
+    model: ReadModel,
+    since: Instant,
+}
 
 impl SourceStates {
     pub(super) fn is_read(&self) -> bool {
-        self.0.is_some()
+        self.reading.is_some()
     }
 
     /// True while topics must wait for the source's state topic.
     pub(super) fn is_loading(&self) -> bool {
-        let read = self.0.as_ref();
-        read.is_some_and(|(model, since)| !model.is_loaded() && since.elapsed() <= LOAD_TIMEOUT)
+        self.reading.as_ref().is_some_and(|reading| {
+            !reading.model.is_loaded() && reading.since.elapsed() <= LOAD_TIMEOUT
+        })
     }
 
     /// Begins to read the state topic `name` when the source first lists it. True if the reading
@@ -70,15 +80,18 @@ impl SourceStates {
         effects.push(next_change(model.watch()));
 
         context.upstream.set(name, &model);
-        self.0 = Some((model, Instant::now()));
+        self.reading = Some(Reading {
+            model,
+            since: Instant::now(),
+        });
         true
     }
 
-    /// A mirror of the source's sidecars that copies this topic from our destination.
+    /// A mirror into the source that copies this topic from our destination.
     pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
-        let (model, _) = self.0.as_ref()?;
+        let model = &self.reading.as_ref()?.model;
         let destination_id = context.destination.cluster_id()?;
-        // The turn of the pair is no loop.
+        // If this mirror has stopped the topic, the copy by its pair is the next turn and no loop.
         let is_stopped = context
             .record(topic)
             .is_some_and(|record| !record.is_unfinished());
@@ -98,14 +111,11 @@ impl SourceStates {
         partitions: i32,
     ) -> Vec<CommonRecords> {
         let destination_id = context.destination.cluster_id();
+        let source_model = self.reading.as_ref().map(|reading| &reading.model);
         let earlier = Earlier {
             mirror: &context.mirror,
             here: context.states.model(),
-            there: self
-                .0
-                .as_ref()
-                .map(|(model, _)| model)
-                .zip(destination_id.as_ref()),
+            there: source_model.zip(destination_id.as_ref()),
         };
         earlier.shared(name, ids.source, ids.destination, partitions)
     }

@@ -18,12 +18,17 @@ use truemirror_wire::reason_text;
 use crate::access::acl_error::AclError;
 use crate::jobs::RoundError;
 
+/// The `replication_factor` for [`refused`] if the request names none.
+pub(super) const NO_REPLICATION_FACTOR: i16 = -1;
+
 /// Why a step was not done.
 #[derive(Clone, Debug)]
 pub(super) enum StepError {
-    /// A broker was not reached. The contact of its cluster reports that. The step is retried.
+    /// The step is retried, and the log has only a DEBUG line. Mostly a broker was not reached, which
+    /// the contact of its cluster reports.
     Unreached(String),
-    /// An election is in progress, or the cluster is slow. The step is retried.
+    /// The step is retried. An election is in progress, or the cluster is slow. The log names each new
+    /// text once.
     Waiting(String),
     /// A cluster refuses, and an operator should read why. The step is retried, because the cluster
     /// may allow it later.
@@ -100,11 +105,17 @@ pub(super) fn describe_refused(tools: &Tools, topic: &Arc<str>, refusal: Refusal
         subject: Arc::clone(topic),
         refusal,
     };
-    refused(error, tools, topic, "DescribeConfigs", -1)
+    refused(
+        error,
+        tools,
+        topic,
+        "DescribeConfigs",
+        NO_REPLICATION_FACTOR,
+    )
 }
 
-/// The broker's refusal, with a remedy for the operator. `operation` is the ACL operation that the
-/// request needs.
+/// Turns the error of an admin request into the error of a step. A lasting refusal gets a remedy
+/// for the operator. `operation` is the ACL operation that the request needs.
 pub(super) fn refused(
     error: AdminError,
     tools: &Tools,
@@ -121,7 +132,7 @@ pub(super) fn refused(
     let side = tools.side();
     let remedy = match code {
         code if passes(code) => return StepError::Waiting(chain(&error).to_string()),
-        // Not a fault: the connection waits as long as the broker told it to.
+        // A quota is no fault: the connection waits as long as the broker has told it to.
         ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             return StepError::Waiting(format!(
                 "{} (the {side}'s controller_mutation_rate quota)",

@@ -98,7 +98,12 @@ impl TopicTable {
     }
 
     /// Takes a listing of the source. Forgets a missing topic that the mirror has not begun with.
-    pub(super) fn missed(&mut self, context: &Context, source: &Metadata, effects: &mut Effects) {
+    pub(super) fn on_missed(
+        &mut self,
+        context: &Context,
+        source: &Metadata,
+        effects: &mut Effects,
+    ) {
         self.topics.retain(|name, topic| {
             if source.topics.contains_key(name) {
                 return true;
@@ -106,7 +111,7 @@ impl TopicTable {
             if !topic.is_ready() && !topic.is_begun(context) {
                 return topic.is_busy();
             }
-            topic.missed(context, effects);
+            topic.on_missed(context, effects);
             true
         });
     }

@@ -73,7 +73,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
 
 /// A round in which the source has the first topics and the destination the others, each with one
 /// partition.
-fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
+fn on_listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
     let listed = Event::Listed(BySide {
         source: cluster("source", at_source),
         destination: cluster("destination", at_destination),
@@ -217,7 +217,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
         ..TopicValue::default()
     };
     let mut topic = Topic::new(&"t".into());
-    topic.claimed(&reconciler.context, hold, &mut Effects::new());
+    topic.on_claimed(&reconciler.context, hold, &mut Effects::new());
     // The first record is older than the hold.
     for (record, is_held) in [(&restored, true), (&held, true), (&restored, false)] {
         assert_eq!(topic.follow_restore(record), !is_held);

@@ -13,7 +13,8 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::offsets::transactions::{
-    Listing, TransactionsError, awaited, listing, pending_markers, undecided_records,
+    Listing as TransactionListing, TransactionsError, awaited, listing, pending_markers,
+    undecided_records,
 };
 use truemirror_kafka::records::log::Log;
 use truemirror_removal::{Obstacle, Subject, Unknown};
@@ -22,24 +23,28 @@ use super::step_error::StepError;
 
 /// The time in which a producer that is alive is expected to write. A slower one is seen at a later
 /// try.
-const WATCH: Duration = Duration::from_secs(1);
+const WRITE_WATCH: Duration = Duration::from_secs(1);
 
 /// Fails unless it is known that no marker is missing in the destination topic. Must come right
-/// before each deletion.
+/// before each deletion: a late marker would land in the new topic and take the offset of a record.
 pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(), StepError> {
-    Box::pin(obstacle(subject)).await?.map_or(Ok(()), Err)
+    let obstacle = Box::pin(find_obstacle(subject)).await?;
+    obstacle.map_or(Ok(()), Err)
 }
 
-/// Like [`ensure_transactions_ended`], before a repair is decided on. Passes while clients write
-/// records: their transactions may never end, and the restraint that follows must see the writes
-/// and hand the topic to an operator. Markers alone are no writes of clients.
+/// Like [`ensure_transactions_ended`], but for the decision to repair, which removes nothing yet.
+/// Also succeeds while clients write records: their transactions may never end, and the check that
+/// follows (`restraint`) must see those writes and hand the topic to an operator. Markers alone are
+/// no writes of clients.
 pub(super) async fn ensure_transactions_ended_or_alive(
     subject: &Subject<'_>,
 ) -> Result<(), StepError> {
-    match Box::pin(obstacle(subject)).await? {
-        Some(obstacle) if !Box::pin(gets_client_records(subject)).await? => Err(obstacle),
-        Some(_) | None => Ok(()),
-    }
+    let Some(obstacle) = Box::pin(find_obstacle(subject)).await? else {
+        return Ok(());
+    };
+
+    let clients_write = Box::pin(gets_client_records(subject)).await?;
+    if clients_write { Ok(()) } else { Err(obstacle) }
 }
 
 /// Fails unless it is known that no coordinator will write a marker into the destination topic.
@@ -53,49 +58,50 @@ pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<()
     ensure_visible(subject).await?;
 
     let pending = pending_markers(cluster, subject.settings.request_timeout).await;
-    let pending = pending.map_err(|cause| unknown(subject, &cause))?;
+    let pending = pending.map_err(|cause| unknown_transactions(subject, &cause))?;
     match judge(subject.name, &pending, &[]) {
         Transactions::Open(marker) => Err(StepError::Waiting(awaited(cluster, &marker))),
         Transactions::Ended | Transactions::Unlisted(_) => Ok(()),
     }
 }
 
-fn unknown(subject: &Subject<'_>, cause: &TransactionsError) -> StepError {
+fn unknown_transactions(subject: &Subject<'_>, cause: &TransactionsError) -> StepError {
     StepError::Waiting(format!(
         "cannot see the open transactions of topic {} at the destination: {cause}",
         subject.name
     ))
 }
 
-/// Fails if the coordinators hide transactions from us.
-async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
+/// Fails if truemirror lacks the right to list transactions. Else says whether the destination can
+/// list them.
+async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, StepError> {
     let listed = listing(subject.destination, subject.settings.request_timeout).await;
-    match listed.map_err(|cause| unknown(subject, &cause))? {
-        Listing::Denied => {
+    match listed.map_err(|cause| unknown_transactions(subject, &cause))? {
+        TransactionListing::Denied => {
             let obstacle = Obstacle::hidden_transactions();
             Err(StepError::refusal(
                 obstacle.message(subject.source, subject.destination),
             ))
         }
-        // No grant and no wait makes an old cluster list them. Its leaders still show the
-        // transactions that have records.
-        listing @ (Listing::Complete | Listing::Unsupported) => Ok(listing),
+        // An old cluster cannot list transactions, and neither a grant nor a wait changes that. Its
+        // leaders still show the transactions that have records, so the repair goes on.
+        listing @ (TransactionListing::Complete | TransactionListing::Unsupported) => Ok(listing),
     }
 }
 
 /// Why the transactions of the topic allow no repair now. The outer error says that they are
 /// unknown.
-async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
+async fn find_obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
     let cluster = subject.destination;
     let timeout = subject.settings.request_timeout;
-    let unknown = |cause| unknown(subject, &cause);
+    let unknown = |cause| unknown_transactions(subject, &cause);
     let listing = ensure_visible(subject).await?;
 
     let indexes = subject.at_destination.partitions.keys();
     let names: Vec<_> = indexes
         .map(|index| TopicPartition::of(subject.name, *index))
         .collect();
-    let earlier = undecided_records(cluster, &names, timeout)
+    let undecided_before = undecided_records(cluster, &names, timeout)
         .await
         .map_err(unknown)?;
     let pending = pending_markers(cluster, timeout).await.map_err(unknown)?;
@@ -103,11 +109,14 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
     // A transaction can end between both requests. It is hanging only if its records are undecided
     // before and after the coordinators respond.
     let mut undecided = Vec::new();
-    if !earlier.is_empty() {
+    if !undecided_before.is_empty() {
         undecided = undecided_records(cluster, &names, timeout)
             .await
             .map_err(unknown)?;
-        if undecided.iter().any(|records| !earlier.contains(records)) {
+        if undecided
+            .iter()
+            .any(|records| !undecided_before.contains(records))
+        {
             return Ok(Some(StepError::Waiting(format!(
                 "clients begin new transactions in topic {} at the destination; stop them",
                 subject.name
@@ -119,7 +128,7 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
         Transactions::Ended => None,
         Transactions::Open(marker) => Some(StepError::Waiting(awaited(cluster, &marker))),
         Transactions::Unlisted(unlisted_records) => unlisted_records.first().map(|first| {
-            StepError::refusal(unlisted(
+            StepError::refusal(describe_unlisted(
                 &cluster.tools(),
                 listing,
                 first,
@@ -131,10 +140,15 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
 
 /// Names the first of `count` transactions that no coordinator lists, and the command that aborts
 /// it.
-fn unlisted(tools: &Tools, listing: Listing, first: &UndecidedRecords, count: usize) -> String {
+fn describe_unlisted(
+    tools: &Tools,
+    listing: TransactionListing,
+    first: &UndecidedRecords,
+    count: usize,
+) -> String {
     let state = match listing {
-        Listing::Complete => "it is hanging: no coordinator will end it",
-        Listing::Denied | Listing::Unsupported => {
+        TransactionListing::Complete => "it is hanging: no coordinator will end it",
+        TransactionListing::Denied | TransactionListing::Unsupported => {
             "it is hanging if it outlasts its transaction.timeout.ms"
         }
     };
@@ -154,10 +168,10 @@ fn unlisted(tools: &Tools, listing: Listing, first: &UndecidedRecords, count: us
     )
 }
 
-/// True if a client writes a record to the destination topic within [`WATCH`].
+/// True if a client writes a record to the destination topic within [`WRITE_WATCH`].
 async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
     let before = subject.ends(Side::Destination).await?;
-    sleep(WATCH).await;
+    sleep(WRITE_WATCH).await;
     let after = subject.ends(Side::Destination).await?;
 
     for ((index, before), after) in before.iter().zip(after.values()) {
@@ -166,8 +180,8 @@ async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
         let log = log.with_timeout(subject.settings.request_timeout);
 
         // The mirror goes on in partitions that do not differ, so the first batch can be its own.
-        let new = before.high_watermark..after.high_watermark;
-        let writer = log.first_writer(new).await.map_err(Unknown::of)?;
+        let new_offsets = before.high_watermark..after.high_watermark;
+        let writer = log.first_writer(new_offsets).await.map_err(Unknown::of)?;
         if writer.is_some_and(|id| !is_of_truemirror(id)) {
             return Ok(true);
         }
@@ -194,12 +208,12 @@ mod tests {
 
         for (listing, count, words) in [
             (
-                Listing::Complete,
+                TransactionListing::Complete,
                 1,
                 "offset 40, and it is hanging: no coordinator",
             ),
-            (Listing::Complete, 3, "the first of 3"),
-            (Listing::Unsupported, 1, "hanging if it outlasts"),
+            (TransactionListing::Complete, 3, "the first of 3"),
+            (TransactionListing::Unsupported, 1, "hanging if it outlasts"),
         ] {
             let message = unlisted(&tools, listing, &first, count);
             assert!(

@@ -1,5 +1,14 @@
 //! Removes the records that only the destination has from a topic that differs from its source.
 //! Must not decide when: `domain::failback::recreate` does.
+//!
+//! # Why a cut is safe
+//!
+//! - The topic is marked, and every owner has recorded that it stands still.
+//! - The offset of each cut comes from a comparison of both logs in the same pass. If a rescue is
+//!   configured, it has saved the records behind that offset.
+//! - No coordinator will write a marker into the topic, and the planner has proved that it is a
+//!   standby.
+//! - The record of the topic still has the mark. The takeover gets `may_cut` to check that again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +26,17 @@ use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
 use super::context::Context;
-use super::rescue::{Which, save_records};
+use super::rescue::{RescueScope, save_records};
 use super::step_error::StepError;
 use super::transactions::ensure_no_marker_follows;
 
-/// The most passes of comparing and cutting until no partition has a surplus. The end of a log can
-/// have the end of an earlier transaction, which is then removed, too. The cleaner can also remove
-/// records between a comparison and the cut.
-const PASSES: usize = 8;
+/// The most passes of comparing and cutting until no partition has a surplus. One pass is not
+/// always enough: a cut can remove the marker of an earlier transaction, whose records must then go
+/// too, and the cleaner can remove records between a comparison and the cut.
+const MOST_PASSES: usize = 8;
 
-/// After a longer rescue, both logs are compared again before the cut.
-const COMPARISON_HOLDS: Duration = Duration::from_secs(5);
+/// If a rescue takes longer than this, both logs are compared again before the cut.
+const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// The reason of a partition whose end was removed, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
@@ -211,14 +220,15 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
     let mut partitions: Vec<i32> = subject.common_partitions().collect();
     let mut saved = Vec::new();
-    for pass in 0..PASSES {
+    for pass in 0..MOST_PASSES {
         let surpluses = subject.surpluses(partitions).await?;
         let compared_at = Instant::now();
         partitions = surpluses.iter().map(|(index, _)| *index).collect();
 
         let cuts = subject.cuts(&surpluses);
         if cuts.is_empty() {
-            // An earlier process has made the cuts. It may have died as a registered broker.
+            // An earlier process has made the cuts, and may have died as a registered broker. A
+            // takeover without cuts removes that registration.
             if pass == 0
                 && let Err(failure) = takeover.cut(&[]).await
             {
@@ -243,9 +253,9 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
                 .iter()
                 .map(|(index, end)| (*index, end.own_from))
                 .collect();
-            save_records(context, subject, &record, Which::From(&own)).await?;
+            save_records(context, subject, &record, RescueScope::From(&own)).await?;
             saved.clone_from(&surpluses);
-            if compared_at.elapsed() > COMPARISON_HOLDS {
+            if compared_at.elapsed() > COMPARISON_VALID_FOR {
                 continue;
             }
         }

@@ -117,7 +117,7 @@ impl Turns {
     }
 
     /// Handles the result of an attempt to take turns. True if a topic was started.
-    pub(super) fn taken(
+    pub(super) fn on_taken(
         &mut self,
         context: &Context,
         result: Result<BTreeSet<Arc<str>>, TurnError>,
@@ -195,7 +195,9 @@ impl Turns {
         effects.push(Effect::run(async move {
             if released.is_empty() {
                 let stored = states.store_commands(&pairing, &plan).await;
-                return Event::CommandsStored(stored.is_ok());
+                return Event::CommandsStored {
+                    succeeded: stored.is_ok(),
+                };
             }
 
             let stopped = states.release_topics(&pairing, released).await;
@@ -208,11 +210,13 @@ impl Turns {
                     pairing.names.destination
                 );
             }
-            Event::CommandsStored(stopped.is_ok())
+            Event::CommandsStored {
+                succeeded: stopped.is_ok(),
+            }
         }));
     }
 
-    pub(super) fn stored(&mut self) {
+    pub(super) fn on_stored(&mut self) {
         self.is_storing = false;
     }
 

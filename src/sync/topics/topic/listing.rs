@@ -17,14 +17,14 @@ use truemirror_domain::topics::desired::{
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
-use super::Topic;
+use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
 use crate::topics::events::{Effect, Effects, Ready, Work};
 
 /// Whether the listed topics are the mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::topics) enum Identity {
+pub(in crate::topics) enum ListedIdentity {
     Same,
     /// The topic has failed, or waits for a later round.
     Other,
@@ -35,7 +35,7 @@ pub(in crate::topics) enum Identity {
 impl Topic {
     /// Takes the source's topic and the history of both logs. False if a step of the topic waits or
     /// runs.
-    pub(crate) fn listed(
+    pub(crate) fn on_listed(
         &mut self,
         context: &Context,
         original: &TopicMetadata,
@@ -70,7 +70,7 @@ impl Topic {
         original: &TopicMetadata,
         copy: Option<&TopicMetadata>,
         effects: &mut Effects,
-    ) -> Identity {
+    ) -> ListedIdentity {
         // The mirror's coordinator may have accepted a new source topic, and begun to copy it,
         // before this process lists it.
         let recorded = context.record(&self.name);
@@ -86,9 +86,9 @@ impl Topic {
             if let Some(copy) = copy
                 && !self.ready
             {
-                self.prepared(ready(copy, count(original)), effects);
+                self.on_prepared(ready(copy, count(original)), effects);
             }
-            return Identity::Other;
+            return ListedIdentity::Other;
         }
 
         let known = self.entry.source_topic_id;
@@ -105,19 +105,23 @@ impl Topic {
         }
 
         if self.failed_for_good() {
-            return Identity::Other;
+            return ListedIdentity::Other;
         }
         let identity = compare_topic_ids(known, Some(original.topic_id), 0);
         if let TopicIdentity::Recreated { known, found } = identity {
             if !self.is_untouched(context) {
-                self.fail_if_wanted(context, &recreated(Side::Source, known, found), true);
-                return Identity::Other;
+                self.fail_if_wanted(
+                    context,
+                    &recreated(Side::Source, known, found),
+                    Failure::Permanent,
+                );
+                return ListedIdentity::Other;
             }
             self.entry.source_topic_id = found;
         }
 
         if !self.ready {
-            return Identity::Same;
+            return ListedIdentity::Same;
         }
         self.identify_destination(context, copy, effects)
     }
@@ -127,7 +131,7 @@ impl Topic {
         context: &Context,
         copy: Option<&TopicMetadata>,
         effects: &mut Effects,
-    ) -> Identity {
+    ) -> ListedIdentity {
         let recorded = context
             .record(&self.name)
             .map(|record| record.destination_topic_id);
@@ -142,7 +146,7 @@ impl Topic {
             TopicIdentity::Same => {
                 self.missed_at_destination = 0;
                 self.replaced_at_destination = false;
-                return Identity::Same;
+                return ListedIdentity::Same;
             }
             TopicIdentity::Missed => {
                 self.missed_at_destination = 1;
@@ -156,12 +160,12 @@ impl Topic {
             }
             // An operator may recover the topic before this process notices that it was deleted.
             _ if self.states(context).any(|value| is_recovered(&value)) => {
-                return Identity::Recovered;
+                return ListedIdentity::Recovered;
             }
             // The mirror's coordinator has recreated the topic, and this process has missed the
             // mark.
             TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
-                self.renewed(context, found, effects);
+                self.on_renewed(context, found, effects);
             }
             TopicIdentity::Deleted => {
                 let reason = "the destination topic was deleted while it was mirrored: truemirror \
@@ -170,14 +174,18 @@ impl Topic {
                 self.fail(
                     context,
                     &Reason::new(Code::DestinationTopicReplaced, reason),
-                    true,
+                    Failure::Permanent,
                 );
             }
             TopicIdentity::Recreated { known, found } => {
-                self.fail_if_wanted(context, &recreated(Side::Destination, known, found), true);
+                self.fail_if_wanted(
+                    context,
+                    &recreated(Side::Destination, known, found),
+                    Failure::Permanent,
+                );
             }
         }
-        Identity::Other
+        ListedIdentity::Other
     }
 
     /// True if nothing was compared or copied since the whole topic was stopped. A new source topic
@@ -291,13 +299,15 @@ impl Topic {
                     self.queue(Work::Hold, effects);
                 }
             }
-            (TopicAction::Nothing, Some(copy)) => self.prepared(ready(copy, partitions), effects),
+            (TopicAction::Nothing, Some(copy)) => {
+                self.on_prepared(ready(copy, partitions), effects)
+            }
             // The topic is stopped. If somebody has deleted it, it must not be created again.
             (TopicAction::Create | TopicAction::Grow { .. }, led)
                 if desired == DesiredState::Stopped =>
             {
                 if let Some(copy) = led {
-                    self.prepared(ready(copy, count(copy)), effects);
+                    self.on_prepared(ready(copy, count(copy)), effects);
                 }
             }
             // The mirror's coordinator does this step. A later round sees the result.
@@ -321,9 +331,10 @@ impl Topic {
     }
 
     /// Handles a listing of the source that lacks the topic.
-    pub(crate) fn missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A way back that recreates the source topic deletes it for a moment. A process that starts
-        // during a way back never gets ready.
+    pub(crate) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
+        // A stopped topic must not fail here: the mirror in the other direction may delete it at the
+        // source for a moment, to recreate it. A process that starts meanwhile never makes the topic
+        // ready, so a finished record counts too.
         let is_finished = context
             .record(&self.name)
             .is_some_and(|record| !record.is_unfinished());
@@ -347,7 +358,7 @@ impl Topic {
                 context,
                 &Reason::new(Code::SourceTopicDeleted, "the source topic was deleted")
                     .with_remedy("its copy is kept"),
-                true,
+                Failure::Permanent,
             );
         } else {
             debug!(
@@ -380,7 +391,7 @@ impl Topic {
             None => self.is_begun(context),
         };
         if is_due {
-            self.prepared(ready(copy, count(copy)), effects);
+            self.on_prepared(ready(copy, count(copy)), effects);
         }
     }
 

@@ -16,9 +16,18 @@ use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};
 use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 
-pub(super) use self::listing::Identity;
+pub(super) use self::listing::ListedIdentity;
 use super::context::Context;
 use super::events::{Effect, Effects, Event, Ready, Work};
+
+/// How long a topic stays FAILED.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failure {
+    /// Until an operator recovers it.
+    Permanent,
+    /// Until a later round finds the cause gone.
+    Temporary,
+}
 
 /// A topic of the mirror.
 #[derive(Debug)]
@@ -70,6 +79,7 @@ impl Topic {
                 refused: None,
                 failed_at: Vec::new(),
             },
+
             ready: false,
             hold_wanted: false,
             hold_recorded: false,
@@ -141,7 +151,7 @@ impl Topic {
     }
 
     /// Takes the destination topic, and holds it if the data path waits for that.
-    fn prepared(&mut self, ready: Ready, effects: &mut Effects) {
+    fn on_prepared(&mut self, ready: Ready, effects: &mut Effects) {
         self.busy = false;
         if self.failed_for_good() {
             return;
@@ -162,7 +172,7 @@ impl Topic {
 
     /// Takes a recreated destination topic. All of its records will be copies, so its configs are
     /// held at once.
-    fn renewed(&mut self, context: &Context, topic_id: TopicId, effects: &mut Effects) {
+    fn on_renewed(&mut self, context: &Context, topic_id: TopicId, effects: &mut Effects) {
         self.entry.destination_topic_id = topic_id;
         self.entry.gate = TopicGate::Unheld;
         self.entry.shared = Vec::new();
@@ -185,7 +195,9 @@ impl Topic {
             let context = Arc::clone(context);
             let name = Arc::clone(&self.name);
             effects.push(Effect::run(async move {
-                Event::Written(context.remove_record(&name).await.is_ok())
+                Event::Written {
+                    succeeded: context.remove_record(&name).await.is_ok(),
+                }
             }));
         }
         self.put_off(
@@ -199,33 +211,34 @@ impl Topic {
     fn put_off(&mut self, context: &Context, reason: &Reason) {
         self.ready = false;
         self.hold_wanted = false;
-        self.fail_if_wanted(context, reason, false);
+        self.fail_if_wanted(context, reason, Failure::Temporary);
     }
 
     /// Fails the topic because the source is another cluster. The log has the reason already, once
     /// for all topics.
     pub(super) fn halt(&mut self, context: &Context, reason: &Reason) {
         self.logged = Some(reason_text::encode(reason));
-        self.fail(context, reason, true);
+        self.fail(context, reason, Failure::Permanent);
     }
 
-    fn fail(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+    fn fail(&mut self, context: &Context, reason: &Reason, failure: Failure) {
         let reason = reason.clone().with_command(&context.mirror, &self.name);
-        self.log_failure(context, &reason, permanent);
-        self.close_gate(context, &reason, permanent);
+        self.log_failure(context, &reason, failure);
+        self.close_gate(context, &reason, failure);
     }
 
     /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source
     /// any more, and may be mirrored in the other direction already.
-    fn fail_if_wanted(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+    fn fail_if_wanted(&mut self, context: &Context, reason: &Reason, failure: Failure) {
         let reason = reason.clone().with_command(&context.mirror, &self.name);
         if context.desired(&self.name) != DesiredState::Stopped {
-            self.log_failure(context, &reason, permanent);
+            self.log_failure(context, &reason, failure);
         }
-        self.close_gate(context, &reason, permanent);
+        self.close_gate(context, &reason, failure);
     }
 
-    fn close_gate(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+    fn close_gate(&mut self, context: &Context, reason: &Reason, failure: Failure) {
+        let permanent = failure == Failure::Permanent;
         if permanent && !self.failed_for_good() {
             self.entry.failed_at = self
                 .states(context)
@@ -243,7 +256,7 @@ impl Topic {
         self.logged.replace(text.to_owned()).as_deref() != Some(text)
     }
 
-    fn log_failure(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+    fn log_failure(&mut self, context: &Context, reason: &Reason, failure: Failure) {
         if !self.is_new_text(&reason_text::encode(reason)) {
             return;
         }
@@ -252,7 +265,7 @@ impl Topic {
         let topic = &self.name;
         let code = reason_text::code_name(reason);
         let reason = reason.message();
-        if permanent {
+        if failure == Failure::Permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {
             warn!(

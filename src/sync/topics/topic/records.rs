@@ -58,7 +58,7 @@ impl Topic {
         } else if self.recreating && !self.busy {
             self.recreating = false;
             if record.destination_topic_id != self.entry.destination_topic_id {
-                self.renewed(context, record.destination_topic_id, effects);
+                self.on_renewed(context, record.destination_topic_id, effects);
                 return true;
             }
         }
@@ -134,7 +134,8 @@ impl Topic {
                 && (value.adopted_below >= 0 || value.state == PartitionState::Mirroring)
         };
         if !self.hold_wanted && !self.is_held() && states().any(is_adopted) {
-            self.want_hold(context, false, effects);
+            let is_deleted = false;
+            self.want_hold(context, is_deleted, effects);
         }
     }
 

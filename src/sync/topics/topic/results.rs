@@ -9,7 +9,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
 use truemirror_wire::reason_text;
 
-use super::Topic;
+use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, Event, StepResult, Work};
 use crate::topics::step_error::StepError;
@@ -39,22 +39,22 @@ impl Topic {
             StepResult::Prepared { .. } | StepResult::Held(_) if self.failed_for_good() => {}
             StepResult::Prepared {
                 result: Ok(ready), ..
-            } => self.prepared(ready, effects),
+            } => self.on_prepared(ready, effects),
             // The topic cannot grow: mirror on with the partitions that it has.
             StepResult::Prepared {
                 partitions,
                 result: Err(StepError::Refused(reason)),
             } if self.ready => {
                 effects.push(Effect::Retry);
-                self.log_failure(context, &reason, false);
+                self.log_failure(context, &reason, Failure::Temporary);
                 let partitions = self.entry.partitions..partitions;
                 let reason = reason_text::encode(&reason.or_code(Code::TopicRequestRefused));
                 self.entry.refused = Some(RefusedPartitions { partitions, reason });
             }
-            StepResult::Held(Ok(hold)) => self.held(context, hold, effects),
+            StepResult::Held(Ok(hold)) => self.on_held(context, hold, effects),
             // The topic was held before: mirror on with the configs that are in force.
             StepResult::Held(Err(StepError::Refused(reason))) if self.is_held() => {
-                self.log_failure(context, &reason, false);
+                self.log_failure(context, &reason, Failure::Temporary);
             }
             StepResult::Prepared {
                 result: Err(error), ..
@@ -63,15 +63,15 @@ impl Topic {
                 effects.push(Effect::Retry);
                 self.step_failed(context, error);
             }
-            StepResult::Restored(result) => self.restored(context, result),
+            StepResult::Restored(result) => self.on_restored(context, result),
             StepResult::Recreated(Ok(None)) => {}
             StepResult::Recreated(Ok(Some(ready))) => {
                 self.entry.partitions = ready.partitions;
-                self.renewed(context, ready.destination_topic_id, effects);
+                self.on_renewed(context, ready.destination_topic_id, effects);
             }
             // The reasons of the partitions have the error.
             StepResult::Recreated(Err(StepError::Refused(reason))) => {
-                self.log_failure(context, &reason, false);
+                self.log_failure(context, &reason, Failure::Temporary);
             }
             StepResult::Recreated(Err(error)) => self.step_failed(context, error),
         }
@@ -79,9 +79,11 @@ impl Topic {
 
     fn step_failed(&mut self, context: &Context, error: StepError) {
         match error {
-            StepError::Refused(reason) => {
-                self.fail(context, &reason.or_code(Code::TopicRequestRefused), false)
-            }
+            StepError::Refused(reason) => self.fail(
+                context,
+                &reason.or_code(Code::TopicRequestRefused),
+                Failure::Temporary,
+            ),
             // The contact of the cluster reports that it is unreachable, once for all topics.
             StepError::Unreached(reason) => {
                 debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
@@ -94,7 +96,7 @@ impl Topic {
         }
     }
 
-    fn held(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
+    fn on_held(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         if context.record(&self.name).is_none() {
             // The record was written, but this process has not read it yet.
             self.queue(Work::Hold, effects);
@@ -106,12 +108,12 @@ impl Topic {
                 Event::Claimed(name, hold)
             }));
         } else {
-            self.claimed(context, hold, effects);
+            self.on_claimed(context, hold, effects);
         }
     }
 
     /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
-    pub(crate) fn claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
+    pub(crate) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         self.busy = false;
         if self.failed_for_good() {
             return;
@@ -129,7 +131,7 @@ impl Topic {
         }
     }
 
-    fn restored(&mut self, context: &Context, result: Result<(), StepError>) {
+    fn on_restored(&mut self, context: &Context, result: Result<(), StepError>) {
         self.hold_wanted = false;
         self.entry.gate = TopicGate::Unheld;
 
