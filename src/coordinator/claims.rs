@@ -15,8 +15,9 @@ impl ReadModel {
         let ours = self.mirror(mirror).unwrap_or_default();
         let mut claims = AclClaims::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
-            // A pair keeps the ACLs of its two clusters equal. So it also takes over the ACLs that a
-            // stopped mirror from the same source has copied, and that mirror's claim does not count.
+            // A pair keeps the ACLs of its two clusters equal. So it also takes over the ACLs that
+            // a stopped mirror from the same source has copied, and that mirror's claim does not
+            // count.
             let is_replaced_by_pair =
                 ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
             if !self.are_all_stopped(other) {
@@ -44,7 +45,8 @@ impl ReadModel {
         claims
     }
 
-    /// The quotas that other mirrors claim: one entry for each mirror that copies from another source.
+    /// The quotas that other mirrors claim: one entry for each mirror that copies from another
+    /// source.
     #[doc(hidden)]
     pub fn quota_claims(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
         let others = self.mirrors_of_other_sources(mirror).into_iter();

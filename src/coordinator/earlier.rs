@@ -29,7 +29,8 @@ pub struct Earlier<'a> {
 #[derive(Debug, Default)]
 struct RecordedTurns {
     by_partition: BTreeMap<i32, Vec<AuthoredTurn>>,
-    /// Stands in for a partition without a recorded turn, if the records of the whole topic show one.
+    /// Stands in for a partition without a recorded turn, if the records of the whole topic show
+    /// one.
     of_topic: Option<AuthoredTurn>,
 }
 
@@ -105,8 +106,9 @@ impl Earlier<'_> {
             let copy_start = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
             });
-            // A copy that started late and never got a record shares no record with the original. So
-            // no leader epoch of the original can contradict it, and the highest epoch stands for any.
+            // A copy that started late and never got a record shares no record with the original.
+            // So no leader epoch of the original can contradict it, and the highest epoch stands
+            // for any.
             if copy_start > 0 && history.copied_end <= copy_start {
                 history.source_epoch = LeaderEpoch(i32::MAX);
             }
@@ -204,9 +206,9 @@ impl RecordedTurns {
                 }
                 let Some(history) = history else { continue };
 
-                // This mirror has stopped a copy of an earlier source topic. Its records there have the
-                // mirror's producer ids, but are no copies of the present source. So they count as
-                // the work of another mirror.
+                // This mirror has stopped a copy of an earlier source topic. Its records there have
+                // the mirror's producer ids, but are no copies of the present source. So they count
+                // as the work of another mirror.
                 let copied = ids_of(&history);
                 let is_of_earlier_source =
                     copied.source != ids.source && copied.destination == ids.destination;

@@ -49,8 +49,8 @@ impl Coordinators {
         marked
     }
 
-    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `first_seen` has
-    /// the time at which this process first saw each mark. True while a mark exists.
+    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `first_seen`
+    /// has the time at which this process first saw each mark. True while a mark exists.
     pub(super) fn forget_marked(
         &self,
         own: &BTreeSet<i32>,

@@ -304,7 +304,10 @@ impl Handle {
             .await;
 
         if copied_acls > 0 && !dry_run && outcome == Ok(Ok(())) {
-            info!(%mirror, acls = copied_acls, "mirror deleted; its copied ACLs stay at the destination");
+            info!(
+                %mirror, acls = copied_acls,
+                "mirror deleted; its copied ACLs stay at the destination"
+            );
         }
         outcome
     }

@@ -291,7 +291,7 @@ impl Coordinators {
         let mut running: BTreeMap<i32, CancellationToken> = BTreeMap::new();
         let mut membership = self.parts.group.membership();
         let mut changes = self.model.watch();
-        let mut check_at = None;
+        let mut sweep_at = None;
         let mut mark_seen_at = BTreeMap::new();
 
         let ended = loop {
@@ -308,12 +308,12 @@ impl Coordinators {
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
-                Ok(()) = changes.changed(), if forget_at.is_none() => {
-                    forget_at = Some(Instant::now() + FORGET_PAUSE);
+                Ok(()) = changes.changed(), if sweep_at.is_none() => {
+                    sweep_at = Some(Instant::now() + FORGET_PAUSE);
                 }
-                () = sleep_until(forget_at.unwrap_or_else(Instant::now)), if forget_at.is_some() => {
+                () = sleep_until(sweep_at.unwrap_or_else(Instant::now)), if sweep_at.is_some() => {
                     let has_marks = self.forget_marked(&current.state, &mut mark_seen_at);
-                    forget_at = has_marks.then(|| Instant::now() + FORGET_PAUSE);
+                    sweep_at = has_marks.then(|| Instant::now() + FORGET_PAUSE);
                 }
             }
         };
@@ -455,7 +455,8 @@ impl Coordinators {
             model: self.model.clone(),
             decisions,
             wall_clock_ms: parts.wall_clock_ms,
-            // The lease is read first: after a gap, the membership shows the gap before the lease returns.
+            // The lease is read first: after a gap, the membership shows the gap before the lease
+            // returns.
             may_decide: Box::new(move || {
                 group.lease().may_decide() && group.membership().borrow().gaps == gaps
             }),
@@ -564,13 +565,13 @@ mod tests {
     }
     use truemirror_domain::side::Side;
     use truemirror_kafka::cluster::ClusterOptions;
-    use truemirror_kafka::membership::{GroupMember, GroupOptions, ProcessIdentity};
+    use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 
     #[tokio::test]
     async fn after_a_gap_a_state_partition_that_is_still_ours_is_coordinated_anew() {
         let options = ClusterOptions::new(Side::Destination, vec!["127.0.0.1:1".into()]);
         let cluster = Cluster::new(options).unwrap();
-        let identity = ProcessIdentity {
+        let identity = Identity {
             sidecar_id: "s".into(),
             broker_id: None,
             advertised: "h:9".parse().unwrap(),

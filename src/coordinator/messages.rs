@@ -218,6 +218,7 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
         Ok((state, last)) => {
             let state_epoch = state.as_ref().map_or(-1, |value| value.state_epoch);
             let value = state.unwrap_or_default();
+
             ReadMirrorStatesPartitionResult {
                 partition_index: index,
                 last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),

@@ -305,7 +305,8 @@ impl Pairing {
 
     pub fn link(&self) -> Link {
         match self.upstream.model() {
-            // The source was built anew, and the model still has the state topic of the old cluster.
+            // The source was built anew, and the model still has the state topic of the old
+            // cluster.
             _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
                 let id = self.destination.cluster_id();
@@ -374,7 +375,7 @@ impl Pairing {
     }
 
     /// Those of `topics` that the source has now; `None` if it does not say.
-    pub async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
+    pub async fn existing_at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
         let listing = self.source.refresh(Topics::Named(topics.clone()));
         let metadata = timeout(TIMEOUT, listing).await.ok()?.ok()?;
 
@@ -402,7 +403,7 @@ impl Pairing {
 
     /// Finds out whether the source has a state topic. A `listing` also leaves out a topic that
     /// truemirror may not see, so only a request by name proves that it is absent.
-    pub async fn look(&self, listing: &Metadata) {
+    pub async fn look_for_state_topic(&self, listing: &Metadata) {
         let is_absent = if listing.topics.contains_key(&self.names.state_topic) {
             Some(false)
         } else {

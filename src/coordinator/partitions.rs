@@ -189,7 +189,8 @@ impl Handle {
                 let results = positions.into_iter().filter_map(|(position, partition)| {
                     let result = match &mut response {
                         Ok(by_partition) => by_partition.remove(&partition)?,
-                        // The coordinator may have carried the request out, so the outcome is unknown.
+                        // The coordinator may have carried the request out, so the outcome is
+                        // unknown.
                         Err(_) => Err(Unavailable::Loading),
                     };
                     Some((position, result))

@@ -232,7 +232,11 @@ mod tests {
         let later = TopicId([3; 16]);
         let zero = TopicId::default();
         let mut ids = TopicIds::default();
-        assert!(ids.replace_current(past) && ids.found(current) && !ids.found(current));
+        assert!(
+            ids.replace_current(past)
+                && ids.replace_current(current)
+                && !ids.replace_current(current)
+        );
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         // (error, id, what it means while the topic has the current id)
@@ -260,6 +264,8 @@ mod tests {
             );
         }
         // Where brokers know no ids, a topic that is found again is a new one.
-        assert!(ids.replace_current(zero) && ids.found(zero) && ids.found(later));
+        assert!(
+            ids.replace_current(zero) && ids.replace_current(zero) && ids.replace_current(later)
+        );
     }
 }

@@ -78,7 +78,8 @@ impl Handle {
 
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);
-            // The stopped topics belong to the old cluster, which the operator has declared replaced.
+            // The stopped topics belong to the old cluster, which the operator has declared
+            // replaced.
             if may_end && old.is_some_and(|old| !old.is_empty() && *old != source_cluster_id) {
                 draft.end_stopped_topics(mirror);
             }

@@ -97,7 +97,7 @@ impl MirrorService {
         // A typing error must not leave a record. So a topic that nobody knows is accepted without
         // one: the mirror begins with it as soon as the source has it.
         let at_source = pairing
-            .at_source(free.clone())
+            .existing_at_source(free.clone())
             .await
             .ok_or(TurnError::Unread)?;
         let model = self.states.model();

@@ -143,7 +143,7 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     }
 
     let state_topic = vec![Arc::clone(&pairing.names.state_topic)];
-    match pairing.at_source(state_topic).await {
+    match pairing.existing_at_source(state_topic).await {
         Some(listed) if !listed.is_empty() => Err(CallError::new(
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             TurnError::Unread,
@@ -186,7 +186,7 @@ async fn check_turn(
     }
 
     if !awaiting_turn.is_empty()
-        && let Some(existing) = pairing.at_source(awaiting_turn.clone()).await
+        && let Some(existing) = pairing.existing_at_source(awaiting_turn.clone()).await
     {
         awaiting_turn.retain(|name| existing.contains(name));
     }

@@ -256,7 +256,7 @@ pub(crate) async fn pairing(pair: &Pair<'_>) -> Option<Pairing> {
         pair.states,
         pair.upstream,
     )?;
-    pairing.look(&pair.source.metadata).await;
+    pairing.look_for_state_topic(&pair.source.metadata).await;
 
     let listings = pairing.list(
         Some(&pair.source.metadata),

@@ -81,7 +81,7 @@ async fn of_mirror(
             upstream.set(topic, &states);
         }
         if let Some(pairing) = &pairing {
-            pairing.look(&listing).await;
+            pairing.look_for_state_topic(&listing).await;
         }
     }
 

@@ -67,8 +67,8 @@ impl MirrorContext {
         let group = probe_group(random());
         let rule = probe(&group);
 
-        // A super user passes the following requests, and they change nothing. So a refusal saves
-        // the test ACL.
+        // A super user passes the following requests, and they change nothing. After a refusal
+        // no test ACL is needed.
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let message = "it may not describe ACLs";

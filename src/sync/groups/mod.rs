@@ -691,8 +691,8 @@ impl OffsetCopy {
         commits.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
-                // The group keeps its commit. A group without one gets the start of the log, because it
-                // would otherwise go to the end and skip records.
+                // The group keeps its commit. A group without one gets the start of the log,
+                // because it would otherwise go to the end and skip records.
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
                     *commit = invalid_commits::commit_of(log_start);

@@ -175,8 +175,8 @@ pub(super) async fn create(
         Err(error) => Some(step_error(error)),
     };
 
-    // If the topic was refused, or somebody else has created it, there is nothing to restore. Only a
-    // record that this call has made is removed.
+    // If the topic was refused, or somebody else has created it, there is nothing to restore. Only
+    // a record that this call has made is removed.
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
     }

@@ -51,8 +51,8 @@ impl Endings {
         self.records.contains(name) || context.has_ended(name)
     }
 
-    /// Takes the listings of a round. A lagging broker can lack a topic, so a topic ends only if two
-    /// listings in a row lack it.
+    /// Takes the listings of a round. A lagging broker can lack a topic, so a topic ends only if
+    /// two listings in a row lack it.
     pub(super) fn on_listed(
         &mut self,
         context: &Arc<Context>,

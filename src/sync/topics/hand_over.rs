@@ -211,8 +211,8 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
 
-    // The wait can have taken long, and this read fails unless the process is still the coordinator.
-    // Every broker denies the named writers by now, so the ACL for all users can go.
+    // The wait can have taken long, and this read fails unless the process is still the
+    // coordinator. Every broker denies the named writers by now, so the ACL for all users can go.
     states.records_here(mirror).await?;
     denials.remove(&for_all).await?;
     let changes: Vec<_> = topics

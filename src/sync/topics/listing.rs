@@ -15,7 +15,7 @@ use super::events::{Event, Listing, ListingError};
 pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: Duration) -> Event {
     let source = timeout(limit, context.source.refresh(Topics::All)).await;
     if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
-        pairing.look(listing).await;
+        pairing.look_for_state_topic(listing).await;
     }
     if matches!(source, Ok(Ok(_))) {
         selector.catch_up(&context.source).await;

@@ -155,7 +155,8 @@ pub(super) async fn restraint(
             never_copied,
         };
 
-        // `difference` assumes that a client wrote the record. The log is read only if that matters.
+        // `difference` assumes that a client wrote the record. The log is read only if that
+        // matters.
         if !is_allowed && difference.restraint().is_some() {
             let is_of_client = is_of_client(context, topic, *index, offset).await?;
             let difference = Difference {

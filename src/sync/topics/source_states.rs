@@ -1,5 +1,5 @@
-//! Reads the state topic at the source: its mirrors may copy the same topics in the other direction.
-//! Must not write to it.
+//! Reads the state topic at the source: its mirrors may copy the same topics in the other
+//! direction. Must not write to it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,11 +24,11 @@ pub(super) const NO_REPLICATION_FACTOR: i16 = -1;
 /// Why a step was not done.
 #[derive(Clone, Debug)]
 pub(super) enum StepError {
-    /// The step is retried, and the log has only a DEBUG line. Mostly a broker was not reached, which
-    /// the contact of its cluster reports.
+    /// The step is retried, and the log has only a DEBUG line. Mostly a broker was not reached,
+    /// which the contact of its cluster reports.
     Unreached(String),
-    /// The step is retried. An election is in progress, or the cluster is slow. The log names each new
-    /// text once.
+    /// The step is retried. An election is in progress, or the cluster is slow. The log names each
+    /// new text once.
     Waiting(String),
     /// A cluster refuses, and an operator should read why. The step is retried, because the cluster
     /// may allow it later.

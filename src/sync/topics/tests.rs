@@ -73,7 +73,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
 
 /// A round in which the source has the first topics and the destination the others, each with one
 /// partition.
-fn on_listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
+fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
     let listed = Event::Listed(BySide {
         source: cluster("source", at_source),
         destination: cluster("destination", at_destination),

@@ -215,7 +215,7 @@ mod tests {
             (TransactionListing::Complete, 3, "the first of 3"),
             (TransactionListing::Unsupported, 1, "hanging if it outlasts"),
         ] {
-            let message = unlisted(&tools, listing, &first, count);
+            let message = describe_unlisted(&tools, listing, &first, count);
             assert!(
                 message.contains(words) && message.ends_with(command),
                 "{message}"

@@ -228,7 +228,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let cuts = subject.cuts(&surpluses);
         if cuts.is_empty() {
             // An earlier process has made the cuts, and may have died as a registered broker. A
-            // takeover without cuts removes that registration.
+            // takeover without cuts registers the same broker id, and then leaves in order.
             if pass == 0
                 && let Err(failure) = takeover.cut(&[]).await
             {

@@ -332,9 +332,9 @@ impl Topic {
 
     /// Handles a listing of the source that lacks the topic.
     pub(crate) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A stopped topic must not fail here: the mirror in the other direction may delete it at the
-        // source for a moment, to recreate it. A process that starts meanwhile never makes the topic
-        // ready, so a finished record counts too.
+        // A stopped topic must not fail here: the mirror in the other direction may delete it at
+        // the source for a moment, to recreate it. A process that starts meanwhile never makes the
+        // topic ready, so a finished record counts too.
         let is_finished = context
             .record(&self.name)
             .is_some_and(|record| !record.is_unfinished());
