@@ -26,7 +26,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
-use truemirror_coordinator::Handle;
+use truemirror_coordinator::{Handle, RequestFate};
 use truemirror_domain::shard::{PartitionWrite, TopicChange};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -75,7 +75,11 @@ impl World {
 
         let operator = states
             .topic
-            .handle(Metrics::new("0").unwrap(), || (Duration::ZERO, true, true));
+            .handle(Metrics::new("0").unwrap(), || RequestFate {
+                delay: Duration::ZERO,
+                is_carried_out: true,
+                is_answered: true,
+            });
         let mirror = key().mirror;
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
