@@ -118,8 +118,8 @@ impl MirrorView<'_> {
         let own_principal = self.source.cluster.tools().own_principal();
         let ignored = &self.inspector.mirror.acls.ignore_principals;
 
-        // Brokers can map truemirror's login to another principal. An ACL that names the state topic
-        // gives that principal away, because no application needs one.
+        // Brokers can map truemirror's login to another principal. An ACL that names the state
+        // topic gives that principal away, because no application needs one.
         let state_topic_users: BTreeSet<_> = source_acls
             .iter()
             .filter(|rule| *rule.resource_name == *self.inspector.state_topic)
@@ -278,7 +278,8 @@ struct AclComparison<'r> {
 }
 
 impl<'r> AclComparison<'r> {
-    /// Leaves out the `fences` of each cluster. `is_copied` selects the ACLs that the mirror copies.
+    /// Leaves out the `fences` of each cluster. `is_copied` selects the ACLs that the mirror
+    /// copies.
     fn of(
         source_acls: &'r BTreeSet<AclRule>,
         destination_acls: Option<&'r BTreeSet<AclRule>>,

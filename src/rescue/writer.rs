@@ -146,7 +146,8 @@ impl Writer {
     async fn settle(&mut self) -> Result<(), RescueError> {
         loop {
             match self.appender.settle().await {
-                // A rescue partition has no original to compare with. Its last record says how far it is.
+                // A rescue partition has no original to compare with. Its last record says how far
+                // it is.
                 Standing::Compare { log_end_offset } => {
                     self.read_last(log_end_offset).await?;
                     self.appender.compared(Comparison::Equal);

@@ -1,4 +1,4 @@
-//! Holds the elections of many partitions together, and sets their replica order back. Must not
+//! Runs the elections of many partitions together, and sets their replica order back. Must not
 //! write the state topic.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::{Election as ElectionType, TakeoverError};
 
-use super::survey::{PartitionEpochs, controller, leadership, replicas};
+use super::survey::{PartitionEpochs, connect_to_controller, leadership, replica_calls};
 
 /// Entries of one request. A KRaft controller refuses a request that makes more than 10,000
 /// records.
@@ -65,15 +65,15 @@ pub(super) struct Elections<'c> {
 type ElectionBatch = Vec<(TopicPartition, Election)>;
 
 impl Elections<'_> {
-    /// Holds elections until each partition has reached the goal. None begins after the deadline.
-    pub(super) async fn hold(&mut self, goal: Goal, deadline: Instant) -> Result<(), Unavailable> {
+    /// Runs elections until each partition has reached the goal. None begins after the deadline.
+    pub(super) async fn run(&mut self, goal: Goal, deadline: Instant) -> Result<(), Unavailable> {
         while Instant::now() < deadline {
             let batch = self.next_batch(goal).await?;
             if batch.is_empty() {
                 break;
             }
 
-            let outcome = timeout(BATCH_TIMEOUT, self.hold_batch(batch)).await;
+            let outcome = timeout(BATCH_TIMEOUT, self.run_batch(batch)).await;
             match outcome.unwrap_or_else(|_| Err(no_answer())) {
                 Ok(()) => {}
                 Err(TakeoverError::Passing(error)) => {
@@ -111,8 +111,9 @@ impl Elections<'_> {
         Ok(batch)
     }
 
-    /// Puts each next leader first in its replica order, and has it elected.
-    async fn hold_batch(&mut self, mut batch: ElectionBatch) -> Result<(), TakeoverError> {
+    /// Puts each next leader first in its replica order, and has it elected. A partition whose
+    /// order the destination refuses gets no further election.
+    async fn run_batch(&mut self, mut batch: ElectionBatch) -> Result<(), TakeoverError> {
         let orders: Vec<_> = batch
             .iter()
             .map(|(partition, election)| (partition.clone(), Some(election.order.clone())))
@@ -125,8 +126,8 @@ impl Elections<'_> {
             }
         }
 
-        let connection = controller(self.context).await;
-        let calls = replicas(self.context, connection.map_err(TakeoverError::Passing)?);
+        let connection = connect_to_controller(self.context).await;
+        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Passing)?);
         for request in election_requests(&batch) {
             calls.elect(ElectionType::Preferred, &request).await?;
         }
@@ -153,8 +154,8 @@ impl Elections<'_> {
         &self,
         orders: &[(TopicPartition, Option<Vec<BrokerId>>)],
     ) -> Result<BTreeMap<TopicPartition, String>, TakeoverError> {
-        let connection = controller(self.context).await;
-        let calls = replicas(self.context, connection.map_err(TakeoverError::Passing)?);
+        let connection = connect_to_controller(self.context).await;
+        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Passing)?);
 
         let mut refusals = BTreeMap::new();
         for chunk in orders.chunks(ENTRIES_PER_REQUEST) {
@@ -173,12 +174,12 @@ impl Elections<'_> {
             .map(|partition| Arc::clone(&partition.topic))
             .collect();
         topics.dedup();
-        let Ok(metadata) = self
+        let refreshed = self
             .context
             .destination
             .refresh(Topics::Named(topics))
-            .await
-        else {
+            .await;
+        let Ok(metadata) = refreshed else {
             return;
         };
 
@@ -220,14 +221,17 @@ impl Elections<'_> {
                 .collect()
         });
 
-        // A destination that refuses now has usually refused the first change, too.
+        // After a clear response, only a partition whose order was seen to change needs another
+        // attempt. A destination that refuses the old order has usually refused the first change
+        // too.
+        let shows_other_order = |participant: &Participant| {
+            participant.epochs.copy.replicas != participant.origin.replicas
+        };
         if !is_unknown {
             failures.retain(|partition, _| {
                 self.participants
                     .get(partition)
-                    .is_some_and(|Participant { origin, epochs }| {
-                        epochs.copy.replicas != origin.replicas
-                    })
+                    .is_some_and(shows_other_order)
             });
         }
         Ok(failures)

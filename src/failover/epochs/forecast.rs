@@ -13,6 +13,9 @@ use truemirror_wire::mirror_rpc::{EpochForecast, EpochForecastPartition};
 
 use super::survey::{Survey, TIMEOUT, survey};
 
+/// Stands for repeated offsets that could not be counted.
+const UNKNOWN_OFFSETS: i64 = -1;
+
 /// The forecast for the topics that still belong to the mirror.
 pub async fn forecast(context: &MirrorContext) -> EpochForecast {
     let mut forecast = EpochForecast {
@@ -41,14 +44,15 @@ async fn forecast_partitions(
 
     let partitions = survey.into_iter().map(|(partition, epochs)| {
         let obstacle = epochs.obstacle();
+        let steps = if obstacle.is_none() {
+            epochs.missing_steps()
+        } else {
+            0
+        };
         EpochForecastPartition {
-            steps: if obstacle.is_none() {
-                epochs.missing_steps()
-            } else {
-                0
-            },
+            steps,
             obstacle: obstacle.map(Arc::from),
-            repeated_offsets: repeats.remove(&partition).unwrap_or(-1),
+            repeated_offsets: repeats.remove(&partition).unwrap_or(UNKNOWN_OFFSETS),
             topic_name: partition.topic,
             partition_index: partition.partition,
         }

@@ -1,4 +1,4 @@
-//! Raises the epochs of stopped topics once: records the replica order, has the elections held,
+//! Raises the epochs of stopped topics once: records the replica order, runs the elections,
 //! warns, and lets the stop go on. Must not keep a topic from its clients because of an error of
 //! the destination.
 
@@ -77,7 +77,7 @@ fn give_up(mirror: &str, records: &TopicRecords, reason: &str) -> Origins {
     origins
 }
 
-/// Holds the elections. Returns the partitions that are not set back.
+/// Runs the elections. Returns the partitions that are not set back.
 async fn elect(
     context: &MirrorContext,
     records: &TopicRecords,
@@ -102,9 +102,9 @@ async fn elect(
             .collect();
         states.change_epochs(mirror, changes).await?;
 
-        elections.hold(Goal::NeededEpoch, deadline).await?;
+        elections.run(Goal::NeededEpoch, deadline).await?;
         elections
-            .hold(Goal::FirstLeader, Instant::now() + RETURN_LIMIT)
+            .run(Goal::FirstLeader, Instant::now() + RETURN_LIMIT)
             .await?;
         unrestored = elections.restore_orders().await?;
         elections.await_leaders().await;

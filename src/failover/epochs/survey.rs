@@ -96,13 +96,13 @@ pub(super) fn leadership(partition: &PartitionMetadata) -> Leadership {
 
 /// The connection to the destination's controller. With ZooKeeper no other broker takes a
 /// reassignment.
-pub(super) async fn controller(context: &MirrorContext) -> Result<Connection, String> {
+pub(super) async fn connect_to_controller(context: &MirrorContext) -> Result<Connection, String> {
     let connection = context.destination.controller().await;
     connection.map_err(|error| chain(&error).to_string())
 }
 
 /// The calls about replicas, over the connection to the `controller`.
-pub(super) fn replicas(context: &MirrorContext, controller: Connection) -> Replicas<'_> {
+pub(super) fn replica_calls(context: &MirrorContext, controller: Connection) -> Replicas<'_> {
     Replicas {
         cluster: &context.destination,
         timeout: TIMEOUT,
@@ -112,7 +112,7 @@ pub(super) fn replicas(context: &MirrorContext, controller: Connection) -> Repli
 
 /// The missing right for elections with its remedy, if the destination says that it is missing.
 pub(crate) async fn missing_right(context: &MirrorContext) -> Option<String> {
-    let controller = controller(context).await.ok()?;
+    let controller = connect_to_controller(context).await.ok()?;
     missing_right_at(context, &controller).await
 }
 
@@ -142,7 +142,7 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
             context.source.refresh(Topics::Named(names.clone()))
         ),
         context.destination.refresh(Topics::Named(names)),
-        controller(context),
+        connect_to_controller(context),
     );
     let destination = destination.map_err(|error| chain(&error).to_string())?;
     let source = source.ok().and_then(Result::ok).unwrap_or_default();
@@ -162,7 +162,9 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
     }
 
     let partitions: Vec<TopicPartition> = survey.keys().cloned().collect();
-    let reassigning = replicas(context, controller).all_pending(&partitions).await;
+    let reassigning = replica_calls(context, controller)
+        .all_pending(&partitions)
+        .await;
     for partition in reassigning.map_err(|error| error.to_string())? {
         if let Some(epochs) = survey.get_mut(&partition) {
             epochs.barrier = Some(Obstacle::Reassigning.to_string());

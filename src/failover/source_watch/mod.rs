@@ -99,8 +99,8 @@ impl Periodic for WatchJob {
         if is_full_round {
             self.next_full_round = Instant::now() + self.context.refresh_interval;
         }
-        // A change of the state topic starts a round too, so that the watch of a new stop learns at once
-        // where the source's logs end.
+        // A change of the state topic starts a round too, so that the watch of a new stop learns at
+        // once where the source's logs end.
         Pause::UntilChange(SPACING, Some(self.next_full_round))
     }
 }
@@ -198,8 +198,9 @@ impl WatchJob {
         let deadline = Instant::now() + READ_TIMEOUT;
         let mut unnamed_producers = BTreeSet::new();
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
-            // Reads end in any order, and each result removes the first entry, whichever log it is about.
-            // So the queue moves past a log that never responds, and the next round begins behind it.
+            // Reads end in any order, and each result removes the first entry, whichever log it is
+            // about. So the queue moves past a log that never responds, and the next round begins
+            // behind it.
             unread.pop_front();
 
             let sample = match sample {
@@ -363,8 +364,8 @@ impl WatchJob {
     }
 }
 
-/// Updates a watch from the source's metadata. `missing` has the topics that the source did not know
-/// when it was last asked.
+/// Updates a watch from the source's metadata. `missing` has the topics that the source did not
+/// know when it was last asked.
 fn note_listing(
     watch: &mut SourceWatch,
     missing: &mut BTreeSet<Arc<str>>,

@@ -62,9 +62,9 @@ impl Switcher {
 
     /// Waits for the transactions that have added a partition of these sorted topics.
     ///
-    /// A transaction without a record, as after a write that the fence has refused, holds back no
-    /// last stable offset. Its marker would land behind the stop, where the way back must copy a
-    /// record.
+    /// A transaction can have added a partition without a record in it, for example if the write
+    /// fence has refused its write. The last stable offset does not show such a transaction. Its
+    /// marker would take the offset behind the stop, which the way back needs for a copied record.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let markers = open_transactions(&context.source, context.request_timeout).await;

@@ -13,7 +13,8 @@ use truemirror_wire::reason_text;
 
 /// Refuses a topic that the mirror does not copy.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
-    // While a mirror claims a new topic, its record says STOPPED although no operator has stopped it.
+    // While a mirror claims a new topic, its record says STOPPED although no operator has stopped
+    // it.
     if record.is_copied() || record.claim.is_some() {
         return Ok(());
     }

@@ -134,8 +134,8 @@ impl WriteFence {
         let mut unfenced = topics.to_vec();
         unfenced.retain(|topic| !existing.contains(&read_only::rule(topic)));
 
-        // The id is new, because the way back may have taken over an earlier fence of the topic. Its
-        // lowest bit is set, because 0 in a record means no fence.
+        // The id is new, because the way back may have taken over an earlier fence of the topic.
+        // Its lowest bit is set, because 0 in a record means no fence.
         let id = random::<i64>() | 1;
         let recorded = self.record(&unfenced, &FenceChange::Set(id)).await?;
         let mut unrecorded = unfenced;

@@ -172,19 +172,19 @@ impl Applications {
         self.is_running = true;
         self.transactions.clear();
 
-        let share = one_of(&[0, 30, 100]);
+        let quiet_percent = one_of(&[0, 30, 100]);
         self.quiet.clear();
         for partition in self.partitions() {
-            if chance(share) {
+            if chance(quiet_percent) {
                 self.quiet.insert(partition);
             }
         }
 
         cluster.change(|state| {
             for (name, topic) in &self.topics {
-                let mut own = topic.configs.clone();
-                own.retain(|key, value| state.defaults[key] != *value);
-                state.create_topic(name, topic.partitions, own);
+                let mut overrides = topic.configs.clone();
+                overrides.retain(|key, value| state.defaults[key] != *value);
+                state.create_topic(name, topic.partitions, overrides);
                 state.widen(name, topic.partitions);
             }
             for group in GROUPS {
@@ -229,19 +229,19 @@ impl Applications {
         self.add_topic_with(one_of(&TOPIC_CONFIGS));
     }
 
-    pub(super) fn add_topic_with(&mut self, own: &[(&str, &str)]) {
+    pub(super) fn add_topic_with(&mut self, overrides: &[(&str, &str)]) {
         let name: Arc<str> = format!("t{}", self.topics.len()).into();
-        let own = own.iter();
-        let own: Configs = own
+        let overrides = overrides.iter();
+        let overrides: Configs = overrides
             .map(|(key, value)| ((*key).into(), (*value).into()))
             .collect();
         let partitions = 1 + below(2);
-        info!(topic = %name, partitions, ?own, "the applications create a topic");
+        info!(topic = %name, partitions, own = ?overrides, "the applications create a topic");
 
         let mut configs = self.cluster.state().defaults.clone();
-        configs.extend(own.clone());
+        configs.extend(overrides.clone());
         self.cluster
-            .change(|state| state.create_topic(&name, partitions, own));
+            .change(|state| state.create_topic(&name, partitions, overrides));
         self.topics.insert(
             name,
             Topic {
@@ -482,8 +482,8 @@ impl Applications {
             .min()
     }
 
-    /// Takes the records that a cleaner has removed at `now_ms`. The owner of the topic relies on
-    /// its `min.compaction.lag.ms`.
+    /// Fails if a cleaner has removed one of the records `before` that was younger than the topic's
+    /// `min.compaction.lag.ms` at `now_ms`. The owner of the topic relies on that config.
     pub(super) fn assert_cleanable(
         &self,
         partition: &TopicPartition,

@@ -18,7 +18,7 @@ use crate::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::kafka::log::Log;
 use crate::kafka::{Cleaner, Configs, Kafka, State};
 
-/// The number of brokers of a cluster.
+/// Each cluster draws its number of brokers from these.
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
 /// The events that may happen now, beside the work of the applications.
@@ -71,7 +71,7 @@ impl World {
             .collect();
 
         let clock_behind_ms = if chance(5) { 7_200_000 } else { 0 };
-        let failing = if chance(20) { 0.5 } else { 0.0 };
+        let loss_percent = if chance(20) { 0.5 } else { 0.0 };
         let has_authorizer = has_pair && chance(85);
         for cluster in &clusters {
             let mut state = cluster.state();
@@ -79,8 +79,8 @@ impl World {
                 state.add_authorizer();
             }
             state.clock_behind_ms = clock_behind_ms;
-            state.faults.lost_requests = failing;
-            state.faults.lost_responses = failing;
+            state.faults.lost_requests = loss_percent;
+            state.faults.lost_responses = loss_percent;
             if chance(20) {
                 state
                     .defaults
@@ -149,7 +149,7 @@ impl World {
             clusters = names.len(),
             ?settings,
             clock_behind_ms,
-            failing,
+            failing = loss_percent,
             world.kills,
             world.removals,
             "the journey begins"
@@ -164,12 +164,12 @@ impl World {
             Kafka::new("b", 9_093, one_of(&BROKERS)),
         ];
 
-        let failing = if chance(20) { 0.5 } else { 0.0 };
+        let loss_percent = if chance(20) { 0.5 } else { 0.0 };
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
             state.add_cleaner(cleaner);
-            state.faults.lost_requests = failing;
-            state.faults.lost_responses = failing;
+            state.faults.lost_requests = loss_percent;
+            state.faults.lost_responses = loss_percent;
         }
 
         let settings = Settings {
@@ -189,7 +189,7 @@ impl World {
         info!(
             method,
             ?cleaner,
-            failing,
+            failing = loss_percent,
             kills,
             removals,
             "the journey begins"
@@ -304,8 +304,8 @@ impl World {
     async fn kill_in_the_middle(&self) {
         let mirror = &self.mirrors[below(self.mirrors.len())];
         let destination = mirror.borrow().destination.clone();
-        let last = destination.state().changes + one_of(&[1, 2, 4, 8, 16]);
-        let is_reached = |state: &mut State| (state.changes >= last).then_some(());
+        let changes_at_kill = destination.state().changes + one_of(&[1, 2, 4, 8, 16]);
+        let is_reached = |state: &mut State| (state.changes >= changes_at_kill).then_some(());
         destination
             .wait_for(Duration::from_secs(1), is_reached)
             .await;
@@ -538,13 +538,13 @@ fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
         .iter()
         .map(|record| (record.offset, number(record)))
         .collect();
-    let own = copy.iter().filter(|record| {
+    let only_in_copy = copy.iter().filter(|record| {
         record.offset >= log.start() && kept.get(&record.offset) != Some(&number(record))
     });
 
     let is_in_hole = |record: &Record| record.offset < end && !kept.contains_key(&record.offset);
-    if own.clone().all(is_in_hole) {
-        own.filter_map(number).collect()
+    if only_in_copy.clone().all(is_in_hole) {
+        only_in_copy.filter_map(number).collect()
     } else {
         Numbers::new()
     }

@@ -223,21 +223,21 @@ impl Log {
     /// Checks the sequence of a batch. Returns the header from the log if the batch is a
     /// repetition.
     pub(crate) fn check(&self, sent: &BatchHeader) -> Result<Option<BatchHeader>, ErrorCode> {
-        let Some(known) = self.producers.get(&sent.producer_id) else {
+        let Some(producer) = self.producers.get(&sent.producer_id) else {
             return Ok(None);
         };
-        if sent.producer_epoch < known.epoch {
+        if sent.producer_epoch < producer.epoch {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
 
         let mut next_sequence = 0;
-        if sent.producer_epoch == known.epoch {
+        if sent.producer_epoch == producer.epoch {
             let sequences = |header: &BatchHeader| (header.base_sequence, header.last_offset_delta);
-            let mut window = known.window.iter();
+            let mut window = producer.window.iter();
             if let Some(earlier) = window.find(|earlier| sequences(earlier) == sequences(sent)) {
                 return Ok(Some(*earlier));
             }
-            next_sequence = known
+            next_sequence = producer
                 .last_sequence()
                 .map_or(0, |last| add_to_sequence(last, 1));
         }
@@ -390,46 +390,47 @@ impl Log {
     }
 
     /// The end of the offsets that the cleaner may read: never the active segment, nor a segment
-    /// with a `young` time.
-    fn cleanable_end(&self, young: i64) -> i64 {
+    /// with a record of `young_from_ms` or later.
+    fn cleanable_end(&self, young_from_ms: i64) -> i64 {
         let closed_end = self.active.map_or(self.end, |first| first.base_offset);
         closed_end
             .min(self.last_stable())
-            .min(self.end_before(young))
+            .min(self.end_before(young_from_ms))
     }
 
-    pub(crate) fn is_dirty(&self, young: i64) -> bool {
-        self.cleanable_end(young) > self.cleaned_end.max(self.start)
+    pub(crate) fn is_dirty(&self, young_from_ms: i64) -> bool {
+        self.cleanable_end(young_from_ms) > self.cleaned_end.max(self.start)
     }
 
     /// One pass of the cleaner over the closed segments.
-    pub(crate) fn clean(&mut self, young: i64) {
-        self.cleaned_end = self.cleanable_end(young);
+    pub(crate) fn clean(&mut self, young_from_ms: i64) {
+        self.cleaned_end = self.cleanable_end(young_from_ms);
         self.compact(self.cleaned_end);
     }
 
+    /// Updates the state of the batch's producer. `aborts` is true for an abort marker.
     fn remember(&mut self, header: BatchHeader, aborts: bool) {
         self.appended.push((header, aborts));
         if header.producer_id == ProducerId::NONE {
             return;
         }
 
-        let known = self.producers.entry(header.producer_id);
-        let known = known.or_insert_with(|| Producer {
+        let producer = self.producers.entry(header.producer_id);
+        let producer = producer.or_insert_with(|| Producer {
             epoch: header.producer_epoch,
             last_timestamp: -1,
             window: Vec::new(),
             open_from: None,
         });
 
-        if known.epoch != header.producer_epoch {
-            known.epoch = header.producer_epoch;
-            known.window.clear();
+        if producer.epoch != header.producer_epoch {
+            producer.epoch = header.producer_epoch;
+            producer.window.clear();
         }
-        known.last_timestamp = header.max_timestamp;
+        producer.last_timestamp = header.max_timestamp;
 
         if header.has(BatchHeader::CONTROL) {
-            if let Some(first) = known.open_from.take()
+            if let Some(first) = producer.open_from.take()
                 && aborts
             {
                 let offsets = first..header.base_offset;
@@ -439,12 +440,12 @@ impl Log {
         }
 
         if header.has(BatchHeader::TRANSACTIONAL) {
-            known.open_from.get_or_insert(header.base_offset);
+            producer.open_from.get_or_insert(header.base_offset);
         }
-        if known.window.len() == WINDOW {
-            known.window.remove(0);
+        if producer.window.len() == WINDOW {
+            producer.window.remove(0);
         }
-        known.window.push(header);
+        producer.window.push(header);
     }
 
     /// Removes each batch that ends behind `end`. As in Kafka, a log whose local part begins behind

@@ -126,7 +126,8 @@ impl World {
         if self.chance(50) {
             self.note("the destination's followers are slow, and its leader is deposed");
             self.destination.change(|state| {
-                (state.faults.slow_followers, state.faults.deposed_leaders) = (100, 30)
+                state.faults.slow_followers = 100;
+                state.faults.deposed_leaders = 30;
             });
         }
     }

@@ -195,8 +195,8 @@ impl<'w> Operator<'w> {
                 "a way back without a difference destroys records: {destroyed:?}"
             );
 
-            // An upload to tiered storage before an earlier failover is an obstacle too. The operator has
-            // then changed the policy for which the plan was made.
+            // An upload to tiered storage before an earlier failover is an obstacle too. The
+            // operator has then changed the policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
             let outdated = self.check(mirror, |clusters| {
                 clusters.may_have_converged(&planned_logs)

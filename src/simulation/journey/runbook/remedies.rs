@@ -19,11 +19,11 @@ fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
 }
 
 impl Operator<'_> {
-    /// Follows each remedy once. Fails unless the pair is ready and has no task. `side_of` gives
+    /// Follows each remedy once. Fails unless the pair is ready and has no task. `site_of` gives
     /// the cluster of a topic in use.
     pub(super) async fn follow_remedies(
         &self,
-        side_of: impl Fn(&str) -> Option<usize>,
+        site_of: impl Fn(&str) -> Option<usize>,
     ) -> Result<(), String> {
         let running = self.world.mirrors[below(2)]
             .borrow()
@@ -33,24 +33,25 @@ impl Operator<'_> {
             .map_err(|_| format!("status fails: {outcome:?}"))?;
 
         let mut findings = Vec::new();
-        for (side, verdict) in status["mirrors"].as_array().unwrap().iter().enumerate() {
+        for (site, verdict) in status["mirrors"].as_array().unwrap().iter().enumerate() {
             for finding in verdict["findings"].as_array().unwrap() {
                 let text = format!(
                     "{}; {}",
                     finding["text"].as_str().unwrap(),
                     finding["remedy"].as_str().unwrap()
                 );
-                info!(side, text, "status");
+                info!(side = site, text, "status");
 
                 let mirror = verdict["mirror"].as_str().unwrap();
                 let recover = format!("truemirror recover --mirror {mirror} --topics ");
                 if let Some(topics) = word_after(&text, &recover) {
-                    self.try_once(side, &format!("recover --yes --topics {topics}"))
+                    self.try_once(site, &format!("recover --yes --topics {topics}"))
                         .await;
                 }
                 let topics = finding["topics"].as_array().unwrap();
                 for topic in topics.iter().filter_map(Value::as_str) {
-                    self.decide(&text, topic, side, side_of(topic)).await;
+                    self.choose_original(&text, topic, site, site_of(topic))
+                        .await;
                 }
                 if let Some(id) = word_after(&text, "cluster_id = ") {
                     self.accept_cluster(id);
@@ -65,13 +66,13 @@ impl Operator<'_> {
             .ok_or_else(|| format!("the pair is not ready: {findings:?}"))
     }
 
-    async fn try_once(&self, side: usize, words: &str) {
-        let running = self.world.mirrors[side].borrow().command(words);
+    async fn try_once(&self, site: usize, words: &str) {
+        let running = self.world.mirrors[site].borrow().command(words);
         running.await;
     }
 
     /// A remedy can ask which cluster has the original.
-    async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
+    async fn choose_original(&self, text: &str, topic: &str, site: usize, used_at: Option<usize>) {
         let named = word_after(text, "--bootstrap-server ")
             .map(|address| usize::from(address.starts_with('b')));
         if text.contains("--remove --force --deny-principal 'User:*'")
@@ -89,13 +90,13 @@ impl Operator<'_> {
         } else {
             None
         };
-        let original = used_at.or_else(|| deletes_at.is_none().then_some(side));
-        let names_start = |side: &usize| {
-            let mirror = &self.world.mirrors[*side].borrow().name;
+        let original = used_at.or_else(|| deletes_at.is_none().then_some(site));
+        let names_start = |site: &usize| {
+            let mirror = &self.world.mirrors[*site].borrow().name;
             text.contains(&format!("truemirror start --mirror {mirror}"))
         };
-        if let Some(side) = original.filter(names_start) {
-            self.try_once(side, &format!("start --yes --topics {topic}"))
+        if let Some(site) = original.filter(names_start) {
+            self.try_once(site, &format!("start --yes --topics {topic}"))
                 .await;
         } else if let Some(used_at) = used_at
             && deletes_at == Some(used_at)
@@ -106,9 +107,9 @@ impl Operator<'_> {
                 .len();
             info!(topic, count, "the operator adds partitions");
             self.world.clusters[1 - used_at].change(|state| state.widen(topic, count));
-        } else if let Some(side) = deletes_at {
-            info!(side, topic, "the operator deletes a topic");
-            self.world.delete_topic(&self.world.clusters[side], topic);
+        } else if let Some(site) = deletes_at {
+            info!(side = site, topic, "the operator deletes a topic");
+            self.world.delete_topic(&self.world.clusters[site], topic);
         }
     }
 

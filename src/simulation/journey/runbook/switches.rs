@@ -7,6 +7,7 @@ use futures::future::join;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tracing::info;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 
 use super::{Losses, Mirror, Operator, restart};
@@ -18,7 +19,7 @@ use crate::journey::world::{Events, World};
 use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 
 /// The pause of a producer that keeps a source from being quiet.
-const STEADY: Duration = Duration::from_millis(400);
+const STEADY_PAUSE: Duration = Duration::from_millis(400);
 
 /// The thing that dies in the middle of a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,12 +78,15 @@ impl<'w> Operator<'w> {
     }
 
     /// The source and the destination of the mirror whose turn it is.
-    fn clusters(&self) -> (&'w Kafka, &'w Kafka) {
+    fn clusters(&self) -> BySide<&'w Kafka> {
         let clusters = &self.world.clusters;
-        (&clusters[self.active], &clusters[1 - self.active])
+        BySide {
+            source: &clusters[self.active],
+            destination: &clusters[1 - self.active],
+        }
     }
 
-    /// For each topic of the applications: an ACL denies Write to this principal.
+    /// For each topic of the applications: whether an ACL denies Write to this principal.
     fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
         let applications = self.world.applications.borrow();
         let state = cluster.state();
@@ -104,7 +108,7 @@ impl<'w> Operator<'w> {
     /// The mirror whose turn it is not leaves the active cluster alone, and has raised no alarm.
     async fn check_standby(&self) {
         let standby = self.standby();
-        let active = self.clusters().0;
+        let active = self.clusters().source;
         for row in self.describe(standby).await {
             assert!(
                 row["state"] != "FAILED" && row["state"] != "MIRRORING",
@@ -146,7 +150,10 @@ impl<'w> Operator<'w> {
 
     /// Starts the applications at the other cluster.
     fn move_applications(&mut self) {
-        let (old, new) = self.clusters();
+        let BySide {
+            source: old,
+            destination: new,
+        } = self.clusters();
         assert!(
             !self.denials(new, APPLICATIONS).contains(&true),
             "a stopped topic is not writable"
@@ -162,9 +169,11 @@ impl<'w> Operator<'w> {
         let mirror = self.copying();
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
-        let behind = self.check(mirror, |clusters| clusters.source_ends());
-        self.repeat_until_ok(async || self.check(mirror, |clusters| clusters.has_reached(&behind)))
-            .await;
+        let source_ends = self.check(mirror, |clusters| clusters.source_ends());
+        self.repeat_until_ok(async || {
+            self.check(mirror, |clusters| clusters.has_reached(&source_ends))
+        })
+        .await;
         self.assert_nothing_is_lost();
         self.may_differ = false;
     }
@@ -201,7 +210,7 @@ impl<'w> Operator<'w> {
         let applications = &self.world.applications;
         while begun.elapsed() < time && applications.borrow().is_running() {
             applications.borrow_mut().write_to_first_partition();
-            sleep(STEADY).await;
+            sleep(STEADY_PAUSE).await;
         }
     }
 
@@ -221,7 +230,7 @@ impl<'w> Operator<'w> {
 
     /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
     async fn await_former_state(&self) {
-        let source = self.clusters().0;
+        let source = self.clusters().source;
         self.repeat_until_ok(async || {
             if self.denials(source, APPLICATIONS).contains(&true) {
                 return Err("a switch has given up, and its fence stays".to_owned());
@@ -233,11 +242,11 @@ impl<'w> Operator<'w> {
             .await;
     }
 
-    /// Waits until the ACL for all users is gone, or a WARN behind `logged` has the command that
-    /// removes it.
-    async fn await_remedy_for_fence(&self, cluster: &Kafka, logged: usize) {
+    /// Waits until the ACL for all users is gone, or the story has a WARN from `log_start` on with
+    /// the command that removes it.
+    async fn await_remedy_for_fence(&self, cluster: &Kafka, log_start: usize) {
         self.repeat_until_ok(async || {
-            let story = self.world.story.since(logged);
+            let story = self.world.story.since(log_start);
             let is_remedy = |line: &str| line.contains("WARN") && line.contains("--remove");
             let stays = self.denials(cluster, TRUEMIRROR).contains(&true);
             if stays && !story.lines().any(is_remedy) {
@@ -251,7 +260,10 @@ impl<'w> Operator<'w> {
     /// A planned failover. The operator repeats the same command until it ends with 0.
     pub(super) async fn switch(&mut self) {
         let world = self.world;
-        let (source, destination) = self.clusters();
+        let BySide {
+            source,
+            destination,
+        } = self.clusters();
         let fences = source.state().has_authorizer && chance(70);
         let victim =
             chance(50).then(|| one_of(&[Victim::Command, Victim::Process, Victim::Source]));
@@ -264,7 +276,7 @@ impl<'w> Operator<'w> {
         // A topic that appears behind the last listing of a switch stays with the mirror.
         world.may_grow.set(false);
         world.applications.borrow_mut().follow_commits();
-        let logged = world.story.len();
+        let log_start = world.story.len();
 
         let producing = async {
             if !fences {
@@ -276,7 +288,7 @@ impl<'w> Operator<'w> {
         self.stop_applications();
 
         self.check_switched();
-        self.await_remedy_for_fence(source, logged).await;
+        self.await_remedy_for_fence(source, log_start).await;
         let fenced = self.denials(source, APPLICATIONS);
         assert!(
             fenced.iter().all(|is_denied| *is_denied == fences),
@@ -342,17 +354,21 @@ impl<'w> Operator<'w> {
     /// Runs the command once. `None` if it is killed.
     async fn switch_and_kill(&self, words: &str, victim: Option<Victim>) -> Option<Outcome> {
         let mirror = self.copying();
-        let (source, destination) = self.clusters();
-        let logged = self.world.story.len();
+        let BySide {
+            source,
+            destination,
+        } = self.clusters();
+        let log_start = self.world.story.len();
         let mut running = Box::pin(mirror.borrow().command(words));
         let Some(victim) = victim else {
             return Some(running.await);
         };
 
         // Each step writes the state topic, so this hits the short steps too.
-        let last = destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
+        let changes_at_kill =
+            destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
         let moment = async {
-            let is_reached = |state: &mut State| (state.changes >= last).then_some(());
+            let is_reached = |state: &mut State| (state.changes >= changes_at_kill).then_some(());
             destination
                 .wait_for(Duration::from_secs(8), is_reached)
                 .await;
@@ -388,7 +404,7 @@ impl<'w> Operator<'w> {
                 let (outcome, ()) = join(running, outage).await;
                 if !is_brief {
                     if has_given_up(&outcome) {
-                        self.await_remedy_for_fence(source, logged).await;
+                        self.await_remedy_for_fence(source, log_start).await;
                     }
                     restart(source).await;
                 }
@@ -402,7 +418,7 @@ impl<'w> Operator<'w> {
         // A request of a killed process or of a broken connection can be under way. The stop then
         // writes a control record.
         let story = self.world.story.since(0);
-        let is_clean = self.clusters().0.state().faults.lost_responses == 0.0
+        let is_clean = self.clusters().source.state().faults.lost_responses == 0.0
             && !story.contains("a process is killed")
             && !story.contains("a cluster goes down")
             && !story.contains("a broker goes down")
@@ -426,7 +442,7 @@ impl<'w> Operator<'w> {
     /// must name it.
     async fn forget_producer(&self) {
         let world = self.world;
-        let old = self.clusters().1;
+        let old = self.clusters().destination;
         let stopped = self.standby();
         let partition = TopicPartition::new("t0", 0);
         if old.state().denies_write(&partition.topic, APPLICATIONS) {
