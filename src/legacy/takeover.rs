@@ -44,6 +44,6 @@ impl Takeover {
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
     /// them back.
     pub async fn cut(&self, cuts: &[Cut]) -> Result<(), TakeoverError> {
-        self.0.cut(cuts).await
+        self.0.cut(cuts, plain::ALWAYS_PERMITTED).await
     }
 }

@@ -83,6 +83,9 @@ pub struct Cut {
 /// Says whether a cut is still wanted, and whether this process may still make it.
 pub type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
 
+/// The permission of a caller that never withdraws a cut.
+pub const ALWAYS_PERMITTED: Permission<'static> = &|| Box::pin(ready(Ok(())));
+
 /// A load whose log was checked.
 struct CheckedLoad {
     load: Load,
@@ -299,17 +302,6 @@ impl Takeover {
         }
     }
 
-    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then,
-    /// later ones are not. Without logs it only removes the registration that a killed process has
-    /// left.
-    ///
-    /// # Errors
-    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
-    /// them back.
-    pub async fn cut(&self, cuts: &[Cut]) -> Result<(), TakeoverError> {
-        self.cut_if(cuts, &|| Box::pin(ready(Ok(())))).await
-    }
-
     /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the
     /// tiering of each topic.
     #[truemirror_host::boxed]
@@ -348,10 +340,16 @@ impl Takeover {
         Ok(topics)
     }
 
-    /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a
-    /// partition, and again before its election.
+    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then,
+    /// later ones are not. Without logs it only removes the registration that a killed process has
+    /// left. Asks for the `permission` before it joins the replicas of a partition, and again
+    /// before its election.
+    ///
+    /// # Errors
+    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
+    /// them back.
     #[truemirror_host::boxed]
-    pub async fn cut_if<'a>(
+    pub async fn cut<'a>(
         &'a self,
         cuts: &[Cut],
         permission: Permission<'a>,

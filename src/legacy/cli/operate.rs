@@ -112,12 +112,12 @@ pub struct StartArgs {
     pub change: ChangeArgs,
     /// Always refused: exclude topics with mirror.topics.exclude in the configuration
     #[arg(
-long,
-hide = true,
-value_name = "LIST",
-value_delimiter = ',',
-value_parser = topic_pattern
-)]
+        long,
+        hide = true,
+        value_name = "LIST",
+        value_delimiter = ',',
+        value_parser = topic_pattern
+    )]
     pub exclude: Vec<String>,
 }
 

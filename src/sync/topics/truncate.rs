@@ -22,7 +22,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
 use truemirror_removal::{self as removal, Extent, Subject, Unknown};
-use truemirror_takeover::{Takeover, TakeoverError};
+use truemirror_takeover::{ALWAYS_PERMITTED, Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
 use super::context::Context;
@@ -230,7 +230,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             // An earlier process has made the cuts, and may have died as a registered broker. A
             // takeover without cuts registers the same broker id, and then leaves in order.
             if pass == 0
-                && let Err(failure) = takeover.cut(&[]).await
+                && let Err(failure) = takeover.cut(&[], ALWAYS_PERMITTED).await
             {
                 warn!(error = %failure, "truemirror may still be registered as a fenced broker");
             }
@@ -282,7 +282,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         }
 
         let permission = || may_cut(context, topic, topic_id, standby);
-        takeover.cut_if(&cuts, &permission).await?;
+        takeover.cut(&cuts, &permission).await?;
     }
 
     Err(RepairError::Retriable(StepError::Waiting(

@@ -1,5 +1,7 @@
 //! Groups and logs that lose their ends: no group passes a record that it has not read.
 
+use truemirror_takeover::ALWAYS_PERMITTED;
+
 use super::{cuts, takeover, truncating};
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{
@@ -123,7 +125,7 @@ async fn an_offset_in_records_that_replace_a_lost_tail_is_not_copied() {
 
     let (cluster, takeover) = takeover(source);
     let cuts = cuts(&cluster, &topic, &[(50, 100)]).await;
-    takeover.cut(&cuts).await.unwrap();
+    takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap();
     produce(source, &topic, 0, &records(3, 70)).await;
     commit(source, &group, &[(&topic, 0, 120)], "").await;
     daemon.start_again();

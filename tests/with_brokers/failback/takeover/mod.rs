@@ -11,7 +11,7 @@ use truemirror_config::Config;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Topics};
-use truemirror_takeover::{Cut, Takeover};
+use truemirror_takeover::{ALWAYS_PERMITTED, Cut, Takeover};
 
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::failback::round_trips::failed_over;
@@ -112,7 +112,7 @@ async fn cut_some(brokers: &KafkaCluster) {
     takeover.check().await.unwrap();
     let cuts = cuts(&cluster, &topic, &[(70, 100), (0, 100), (90, 100)]).await;
     let begun = Instant::now();
-    takeover.cut(&cuts).await.unwrap();
+    takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap();
     eprintln!("cut in {:?}", begun.elapsed());
     for (partition, end) in [(0, 70), (1, 0), (2, 90)] {
         assert_replicas_end_at(brokers, &topic, partition, end).await;

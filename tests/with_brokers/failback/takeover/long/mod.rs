@@ -68,7 +68,7 @@ async fn the_listener_of_the_brokers_can_be_named_in_lower_case() {
     let brokers = &KafkaCluster::start(options).await;
     let (cluster, takeover) = takeover(brokers);
     let (topic, cuts) = five_records(brokers, &cluster).await;
-    takeover.cut(&cuts).await.unwrap();
+    takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap();
     assert_replicas_end_at(brokers, &topic, 0, 0).await;
 }
 

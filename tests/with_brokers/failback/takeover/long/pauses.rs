@@ -97,7 +97,7 @@ async fn clients_wait_for_a_moment_and_miss_no_new_record() {
             }
         };
         tokio::join!(
-            async { takeover.cut(&cuts).await.unwrap() },
+            async { takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap() },
             at_the_election,
             all_the_time
         );

@@ -55,7 +55,7 @@ async fn an_upgrade_that_is_not_finalized_cannot_cordon() {
     let brokers = &KafkaCluster::start(options).await;
     let (cluster, takeover) = takeover(brokers);
     let (topic, cuts) = five_records(brokers, &cluster).await;
-    let mut cut = Box::pin(takeover.cut(&cuts));
+    let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     let held = hold_at(brokers, ELECT_LEADERS, &mut cut).await;
     // truemirror is the only replica of some partitions, so they have no leader afterwards.
     let (other, is_on_us) = place(brokers, 4, 1).await;
@@ -80,7 +80,7 @@ async fn a_fenced_broker_gets_replicas_too() {
     let (cluster, takeover) = takeover(brokers);
 
     let (topic, cuts) = five_records(brokers, &cluster).await;
-    let mut cut = Box::pin(takeover.cut(&cuts));
+    let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     let held = hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, &mut cut).await;
     let (_, is_on_us) = place(brokers, 3, 3).await;
     assert!(!is_on_us, "the rack of truemirror attracts replicas");
@@ -95,7 +95,7 @@ async fn a_fenced_broker_gets_replicas_too() {
     // A process that dies stays registered. The next takeover moves the replicas that it has got
     // since.
     let (topic, cuts) = five_records(brokers, &cluster).await;
-    let dying = Box::pin(takeover.cut(&cuts));
+    let dying = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     drop(hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, dying).await);
     let (wide, is_on_us) = place(brokers, 1, 4).await;
     assert!(is_on_us);
@@ -107,7 +107,7 @@ async fn a_fenced_broker_gets_replicas_too() {
     .await;
     brokers.wait_unfenced().await;
     takeover.heal(&[topic.as_str().into()]).await.unwrap();
-    takeover.cut(&cuts).await.unwrap();
+    takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap();
     assert_on_real_brokers(brokers, &wide).await;
     assert_replicas_end_at(brokers, &topic, 0, 0).await;
 }

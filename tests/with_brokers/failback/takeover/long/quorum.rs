@@ -61,7 +61,7 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
     ] {
         let (topic, cuts) = five_records(brokers, &cluster).await;
         let active = active_without_us(brokers, None).await;
-        let mut cut = Box::pin(takeover.cut(&cuts));
+        let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
         let held = hold_at(brokers, api_key, &mut cut).await;
         match freezes {
             true => brokers.pause(active),
@@ -78,7 +78,7 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
             let healed = takeover.heal(&[topic.as_str().into()]).await;
             healed.map_err(|error| error.to_string())?;
             if end_of(brokers, &topic).await > 0 {
-                let cut = takeover.cut(&cuts).await;
+                let cut = takeover.cut(&cuts, ALWAYS_PERMITTED).await;
                 cut.map_err(|error| error.to_string())?;
             }
             Ok(())

@@ -124,7 +124,11 @@ async fn an_offline_replica_and_a_reassignment() {
             })
             .await;
             let cuts = cuts(&cluster, topic, &[(0, 5)]).await;
-            let reason = takeover.cut(&cuts).await.unwrap_err().to_string();
+            let reason = takeover
+                .cut(&cuts, ALWAYS_PERMITTED)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(reason.contains(words), "{reason}");
         }
         brokers.start_again(3);
