@@ -145,7 +145,7 @@ impl Rows<'_> {
                 self.secret(table, "password", &login.password);
             }
             Some(Sasl::Kerberos(login)) => {
-                self.text(table, "username", &login.principal);
+                self.text(table, "kerberos_principal", &login.principal);
                 self.path(table, "kerberos_keytab_file", Some(&login.keytab.file));
             }
             Some(Sasl::OauthBearer(oauth)) => {
@@ -164,9 +164,9 @@ impl Rows<'_> {
                 self.text(table, "oauth_token_url", &client.token_url);
                 self.text(table, "oauth_client_id", &client.client_id);
                 self.secret(table, "oauth_client_secret", &client.client_secret);
-                // One row covers the scope and the audience.
-                let requested: String = client.fields().map(|(_, value)| value).collect();
-                self.text(table, "oauth_scope", &requested);
+                for (field, value) in client.fields() {
+                    self.text(table, &format!("oauth_{field}"), value);
+                }
                 self.location(table, "oauth_ca_file", client.ca_file.as_ref());
             }
             TokenOrigin::File(path) => self.path(table, "oauth_token_file", Some(path)),
@@ -256,5 +256,48 @@ groups.include = "a,b"
             ),
         ];
         assert_eq!(rows, wanted);
+    }
+
+    #[test]
+    fn a_variable_in_a_principal_a_scope_or_an_audience_is_reported_under_its_own_key() {
+        let text = r#"
+[destination]
+bootstrap_servers = "d:9092"
+
+[destination.security]
+protocol = "SASL_PLAINTEXT"
+sasl_mechanism = "GSSAPI"
+kerberos_principal = "${USER}@EXAMPLE.ORG"
+kerberos_keytab_file = "mirror.keytab"
+
+[[mirror]]
+name = "m"
+topics.include = "orders"
+source.bootstrap_servers = "s:9092"
+
+[mirror.source.security]
+protocol = "SASL_PLAINTEXT"
+sasl_mechanism = "OAUTHBEARER"
+oauth_token_url = "https://login.example.org/token"
+oauth_client_id = "mirror"
+oauth_client_secret_file = "secret"
+oauth_scope = "${SCOPE}"
+oauth_audience = "${AUDIENCE}"
+"#;
+        let mut report = CheckReport::default();
+        check(&Config::parse("f", text, None).unwrap(), &mut report);
+
+        let keys = report
+            .rows
+            .iter()
+            .map(|row| row.found.split(' ').next().unwrap());
+        assert_eq!(
+            keys.collect::<Vec<_>>(),
+            [
+                "destination.security.kerberos_principal",
+                "mirror.source.security.oauth_scope",
+                "mirror.source.security.oauth_audience",
+            ]
+        );
     }
 }
