@@ -58,7 +58,8 @@ pub use self::properties::{
     Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
 };
 pub use self::security::{
-    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, TokenOrigin,
+    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, ToSecurity,
+    TokenOrigin,
 };
 pub use self::servers::{Server, split_servers};
 pub use self::sites::way_back;
@@ -407,7 +408,7 @@ pub struct Append {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
     /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with
-    /// more becomes FAILED, unless it can jump there as the leader.
+    /// more becomes FAILED, unless the method is a takeover.
     pub prefix_limit: i64,
     /// How the copy passes offsets without records, where plain appends are slow.
     pub method: Method,
@@ -416,7 +417,8 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// The highest start of a source log at which a copy can begin. A jump has no limit.
+    /// The highest start of a source log at which a copy can begin. A takeover moves the start of
+    /// the copy without appends, so it has no limit.
     pub const fn longest_prefix(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,

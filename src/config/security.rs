@@ -1,6 +1,7 @@
 //! The settings of TLS and logins, as a client and as a server. Must not hold secrets, only their
 //! places.
 
+use std::ops::Deref;
 use std::path::PathBuf;
 
 use super::cloud::CloudProvider;
@@ -46,6 +47,27 @@ impl Security {
         };
 
         format!("User:{name}")
+    }
+}
+
+/// A value that has the settings of a [`Security`]. A released function takes both this type and
+/// its frozen copy in the root crate through this trait.
+#[doc(hidden)]
+pub trait ToSecurity {
+    fn to_security(&self) -> Security;
+}
+
+impl ToSecurity for Security {
+    fn to_security(&self) -> Security {
+        self.clone()
+    }
+}
+
+/// The compiler does not dereference an argument for a generic parameter, so a reference to an
+/// `Arc`, a `Box` or a guard needs this.
+impl<Pointer: Deref<Target: ToSecurity> + ?Sized> ToSecurity for Pointer {
+    fn to_security(&self) -> Security {
+        Pointer::Target::to_security(self)
     }
 }
 

@@ -128,8 +128,15 @@ impl Reading {
 
     /// The batch there cannot be copied. The partition fails once everything in front of it is
     /// appended.
-    pub fn block(&mut self, kind: &'static str, reason: impl Into<Reason>) {
-        let reason = Box::new(reason.into());
+    pub fn block(&mut self, kind: &'static str, reason: String) {
+        self.block_for(kind, Reason::from(reason));
+    }
+
+    /// The same with a reason that has a code. The released [`Self::block`] takes exactly a
+    /// `String`.
+    #[doc(hidden)]
+    pub fn block_for(&mut self, kind: &'static str, reason: Reason) {
+        let reason = Box::new(reason);
         self.problem = Problem::Batch { kind, reason };
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use truemirror_config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
+use truemirror_config::{CloudProvider, Oauth, Sasl, ToSecurity, TokenOrigin};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
@@ -29,7 +29,7 @@ const TLS_WRITE_BYTES: usize = 256 * 1024;
 pub struct Secured {
     tls: Option<TlsClient>,
     login: Option<Arc<Login>>,
-    /// [`Security::principal`]; `None` for the default.
+    /// [`truemirror_config::Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
     has_iam: bool,
     /// The view belongs to a cluster, but the released `ClusterOptions` cannot get another field.
@@ -41,12 +41,12 @@ impl Secured {
     /// receives the facts of our own certificate. `limit` is the time limit of a request for a
     /// token. Reads no file before the first connection.
     pub fn new(
-        security: &(impl Clone + Into<Security>),
+        security: &impl ToSecurity,
         whose: &str,
         limit: Duration,
         on_read: CertificateCallback,
     ) -> Self {
-        let security: Security = security.clone().into();
+        let security = security.to_security();
         let tls = security.tls.as_ref();
         let sasl = security.sasl.as_ref();
         Self {
@@ -66,11 +66,7 @@ impl Secured {
 
     /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the
     /// certificate.
-    pub fn for_command(
-        security: &(impl Clone + Into<Security>),
-        whose: &str,
-        limit: Duration,
-    ) -> Self {
+    pub fn for_command(security: &impl ToSecurity, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
 

@@ -56,7 +56,8 @@ impl Flags {
             return Ok(flags);
         };
 
-        // Each command with --yes or --json sets these two.
+        // `removal` is filled for every command that has --yes or --json, not only for those that
+        // delete.
         let is_set = |name| matches!(matches.try_get_one::<bool>(name), Ok(Some(&true)));
         flags.removal = RemovalFlags {
             yes: is_set("yes"),

@@ -131,6 +131,7 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
         copy_acls: flags.copy_acls,
         keep_prefix: flags.keep_prefix,
     };
+
     let written = setup::init(&args).await?;
     Ok(written.map(Config::from))
 }

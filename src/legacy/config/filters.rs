@@ -16,6 +16,7 @@ pub struct NamePatterns {
     patterns: plain::NamePatterns,
     /// The patterns are for the names of originals, and callers have the names of copies.
     prefix: TopicPrefix,
+    /// Set only in `topics.config_exclude` of a mirror that was read from a file.
     pub(super) later_keys: Option<Arc<LaterKeys>>,
 }
 
@@ -82,7 +83,10 @@ pub struct NameFilter {
 impl NameFilter {
     /// True if the filter selects `name`.
     pub fn matches(&self, name: &str) -> bool {
-        plain::TopicFilter::from(self.clone()).matches(name)
+        // A program can replace one list, which then has no prefix. So each list applies its own.
+        self.include.matches(name)
+            && !self.exclude.matches(name)
+            && !plain::TopicFilter::from(self.clone()).closes_ring(name)
     }
 }
 

@@ -74,10 +74,9 @@ impl From<Security> for plain::Security {
     }
 }
 
-/// Lets `Secured::new` take a reference to a reference.
-impl From<&Security> for plain::Security {
-    fn from(security: &Security) -> Self {
-        security.clone().into()
+impl plain::ToSecurity for Security {
+    fn to_security(&self) -> plain::Security {
+        self.clone().into()
     }
 }
 
@@ -259,8 +258,9 @@ impl From<plain::Sasl> for Sasl {
 
 impl From<Sasl> for plain::Sasl {
     fn from(sasl: Sasl) -> Self {
-        let kerberos_or =
-            |mechanism: fn(plain::Login) -> Self, login: Login| match login.password.keytab() {
+        // Only a Kerberos login has a keytab in the place of its password.
+        let convert =
+            |login: Login, mechanism: fn(plain::Login) -> Self| match login.password.keytab() {
                 Some(keytab) => Self::Kerberos(KerberosLogin {
                     principal: login.username,
                     keytab,
@@ -269,9 +269,9 @@ impl From<Sasl> for plain::Sasl {
             };
 
         match sasl {
-            Sasl::Plain(login) => kerberos_or(Self::Plain, login),
-            Sasl::ScramSha256(login) => kerberos_or(Self::ScramSha256, login),
-            Sasl::ScramSha512(login) => kerberos_or(Self::ScramSha512, login),
+            Sasl::Plain(login) => convert(login, Self::Plain),
+            Sasl::ScramSha256(login) => convert(login, Self::ScramSha256),
+            Sasl::ScramSha512(login) => convert(login, Self::ScramSha512),
             Sasl::OauthBearer(oauth) => Self::OauthBearer(oauth.into()),
         }
     }

@@ -368,6 +368,7 @@ impl Mirror {
         self.into_plain(LaterKeys::default())
     }
 
+    /// The later keys in either of their two carriers; `None` if a program has replaced both.
     fn carried_keys(&self) -> Option<&LaterKeys> {
         let in_topics = self.topics.config_exclude.later_keys.as_deref();
         in_topics.or(self.acls.later_keys.as_deref())

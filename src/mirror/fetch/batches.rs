@@ -139,5 +139,8 @@ pub(super) fn take_damage(
         ),
     )
     .with_remedy(advice);
-    partition.queue_mut().reading_mut().block("corrupt", reason);
+    partition
+        .queue_mut()
+        .reading_mut()
+        .block_for("corrupt", reason);
 }

@@ -102,7 +102,7 @@ pub(super) fn take(
         recoder,
     );
     if let Err(error) = queued {
-        partition.queue_mut().reading_mut().block(
+        partition.queue_mut().reading_mut().block_for(
             "unfaithful",
             Reason::new(Code::SourceDamaged, error.to_string()),
         );

@@ -155,3 +155,26 @@ fn the_released_fingerprint_has_the_prefix_but_no_other_later_key() {
         fingerprint(&text.replace("\"eu.\"", "\"ap.\""))
     );
 }
+
+#[test]
+fn a_list_that_a_program_has_made_matches_the_names_of_copies() {
+    let text = r#"
+destination.bootstrap_servers = ["d:1"]
+
+[[mirror]]
+name = "m"
+source.bootstrap_servers = ["s:1"]
+topics = { include = [".*"], prefix = "eu." }
+"#;
+    let mut filter = Config::parse("f", text)
+        .unwrap()
+        .mirrors
+        .remove(0)
+        .topics
+        .filter;
+    filter.exclude = NamePatterns::default();
+    filter.exclude.push(r"eu\.secret").unwrap();
+
+    assert!(filter.matches("eu.orders"));
+    assert!(!filter.matches("eu.secret"));
+}

@@ -3,6 +3,7 @@
 //! type gets a variant or a field.
 
 mod adapters;
+mod arguments;
 mod configuration;
 
 use std::collections::BTreeSet;
@@ -56,7 +57,8 @@ fn the_root_exports_no_new_name() {
     assert_eq!(count, CALLER.matches("\nuse ").count());
 }
 
-/// True if `src/api` exports a frozen copy under this name, so that the type of the member may grow.
+/// True if `src/api` exports a frozen copy under this name, so that the type of the member may
+/// grow.
 fn is_frozen(module: &str, name: &str) -> bool {
     let export = Regex::new(&format!(r"pub use crate::legacy::[^;]*\b{name}\b")).unwrap();
     let path = format!("src/api/{module}.rs");
