@@ -4,12 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use regex::Regex;
+use regex_syntax::ast::ErrorKind;
+use regex_syntax::ast::parse::Parser;
 use truemirror_domain::topics::prefix::TopicPrefix;
 
 /// A pattern that is no regular expression. Its text is one line.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-#[error("{}", reason(.0))]
-pub struct PatternError(regex::Error);
+#[error("{}{hint}", cause_of(.error))]
+pub struct PatternError {
+    error: regex::Error,
+    hint: &'static str,
+}
 
 /// A list of regular expressions, each of which must match a whole name.
 #[derive(Clone, Default)]
@@ -57,8 +62,8 @@ impl NamePatterns {
         } else {
             // Parse the pattern alone first: between the parentheses below, the broken pattern
             // `a)|(b` would be valid.
-            Regex::new(pattern).map_err(PatternError)?;
-            let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(PatternError)?;
+            compile(pattern)?;
+            let whole = compile(&format!("^(?:{pattern})$"))?;
             compiled.regexes.push((Arc::clone(&text), whole));
         }
 
@@ -87,6 +92,13 @@ impl NamePatterns {
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.compiled.texts.iter().map(|text| &**text)
     }
+}
+
+fn compile(pattern: &str) -> Result<Regex, PatternError> {
+    Regex::new(pattern).map_err(|error| PatternError {
+        error,
+        hint: hint_for(pattern),
+    })
 }
 
 /// The symbols of a [`Simple`] pattern; `None` for any other pattern.
@@ -215,8 +227,9 @@ impl TopicFilter {
             .flat_map(|original| self.include.matching(original))
     }
 
-    /// See [`TopicPrefix::closes_ring`]. A topic that `include` has by its name cannot grow without
-    /// end, so it closes no ring.
+    /// True if the mirror must leave out `copy`, because mirrors in a ring would copy it for ever,
+    /// each time under a longer name: see [`TopicPrefix::closes_ring`]. A pattern that is just the
+    /// name of the original matches no longer name, so such a topic is copied.
     pub fn closes_ring(&self, copy: &str) -> bool {
         let is_its_name = |pattern: &str| pattern.replace('\\', "") == self.prefix.at_source(copy);
         self.prefix.closes_ring(copy) && !self.matching_includes(copy).any(is_its_name)
@@ -232,21 +245,30 @@ impl TopicFilter {
     }
 }
 
-/// The reason of a regex error, which is its last line, with a hint for patterns of other tools.
-fn reason(error: &regex::Error) -> String {
+/// The last line of the error, which has its cause. The lines before it draw the pattern.
+fn cause_of(error: &regex::Error) -> String {
     let text = error.to_string();
-    let last = text.lines().last().unwrap_or_default().trim();
-    let reason = last.strip_prefix("error: ").unwrap_or(last);
+    let last_line = text.lines().last().unwrap_or_default().trim();
+    last_line
+        .strip_prefix("error: ")
+        .unwrap_or(last_line)
+        .to_owned()
+}
 
-    let hint = if reason.contains("look-ahead") {
-        "; list the names to leave out under exclude"
-    } else if reason.contains("repetition operator missing expression") {
-        "; this is a regular expression: \".*\" matches everything, and \"orders-.*\" matches \
-         names that begin with orders-"
-    } else {
-        ""
+/// Advice for the usual faults: a pattern of Java with a look-around, or a pattern of a shell.
+fn hint_for(pattern: &str) -> &'static str {
+    let Err(error) = Parser::new().parse(pattern) else {
+        return "";
     };
-    format!("{reason}{hint}")
+
+    match error.kind() {
+        ErrorKind::UnsupportedLookAround => "; list the names to leave out under exclude",
+        ErrorKind::RepetitionMissing => {
+            "; this is a regular expression: \".*\" matches everything, and \"orders-.*\" matches \
+             names that begin with orders-"
+        }
+        _ => "",
+    }
 }
 
 #[cfg(test)]
