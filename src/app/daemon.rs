@@ -61,9 +61,10 @@ impl Daemon {
         let group = startup.start_member(identity.clone(), work)?;
 
         // The state topic is created only when each mirror knows that its clusters differ.
-        let mut compared = Vec::new();
-        compared.resize_with(config.mirrors.len(), CancellationToken::new);
-        let (states, cluster) = startup.start_coordinators(&identity, &group, compared.clone())?;
+        let mut clusters_differ = Vec::new();
+        clusters_differ.resize_with(config.mirrors.len(), CancellationToken::new);
+        let (states, cluster) =
+            startup.start_coordinators(&identity, &group, clusters_differ.clone())?;
 
         let process = ProcessParts {
             metrics: metrics.clone(),
@@ -72,7 +73,7 @@ impl Daemon {
             group: group.clone(),
             stop: startup.stop.clone(),
         };
-        let mirrors = Mirrors::start(config.clone(), process, compared)?;
+        let mirrors = Mirrors::start(config.clone(), process, clusters_differ)?;
 
         let sharing = Sharing {
             mirrors: mirrors.work(),

@@ -38,7 +38,7 @@ use self::error::STOP_DEADLINE;
 use self::reload::Reload;
 use self::signals::Signals;
 
-/// A mirror that leads partitions as a broker gives them back first.
+/// A mirror that leads partitions as a broker needs time to give them back to the real brokers.
 const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
     truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
 
@@ -86,15 +86,15 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     );
 
     let outcome = tokio::select! {
-        name = signals.next() => {
-            info!(signal = name, "stopping");
-            Ok(())
-        }
-        // No part ends without the stop.
-        Some(ended) = daemon.parts.join_next() => {
-            ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly))
-        }
-    };
+            name = signals.next() => {
+                info!(signal = name, "stopping");
+                Ok(())
+            }
+    // A part that ends before the stop has failed, also if it returns no error.
+            Some(ended) = daemon.parts.join_next() => {
+                ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly))
+            }
+        };
     daemon.stop.cancel();
 
     let deadline = match config.destination.takeover {
@@ -111,9 +111,10 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
 
     match drained {
         Ok(ended) => outcome.and(ended)?,
-        Err(_) => outcome.and(Err(AppError::StopDeadline {
-            parts: daemon.parts.len(),
-        }))?,
+        Err(_) => {
+            let parts = daemon.parts.len();
+            outcome.and(Err(AppError::StopDeadline { parts }))?;
+        }
     }
     info!("stopped");
     Ok(())
@@ -134,8 +135,8 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
     }
 }
 
-/// Waits for all parts, and returns the first error. The HTTP endpoint ends last, so that it shows
-/// the mirrors stop.
+/// Waits for all parts, and returns the first error. The HTTP endpoint is told to stop only when it
+/// is the last part, so that it shows the mirrors stop.
 async fn drain(
     parts: &mut JoinSet<Result<(), AppError>>,
     http_stop: &CancellationToken,

@@ -43,18 +43,25 @@ pub(super) struct Mirrors {
 struct Running {
     stop: CancellationToken,
     view: MirrorView,
-    /// The mirror exists since the start of the process, so that its configuration errors end the
-    /// process.
-    from_start: bool,
+    origin: Origin,
+}
+
+/// What has started a mirror. It decides what an error in the configuration of the mirror ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// The error ends the process.
+    ProcessStart,
+    /// The error ends only this mirror.
+    Reload,
 }
 
 impl Mirrors {
-    /// Starts every mirror of `config`. `compared` has a token for each mirror, which is cancelled
-    /// when source and destination are known to be different clusters.
+    /// Starts every mirror of `config`. `clusters_differ` has a token for each mirror, which is
+    /// cancelled when source and destination are known to be different clusters.
     pub(super) fn start(
         config: Config,
         process: ProcessParts,
-        compared: Vec<CancellationToken>,
+        clusters_differ: Vec<CancellationToken>,
     ) -> Result<Self, AppError> {
         let mut mirrors = Self {
             memory_share: Arc::new(memory_of_each_mirror(&config).into()),
@@ -68,8 +75,9 @@ impl Mirrors {
             config,
         };
 
-        for (mirror, compared) in mirrors.config.mirrors.clone().iter().zip(compared) {
-            mirrors.start_mirror(mirror, compared, true)?;
+        let configured = mirrors.config.mirrors.clone();
+        for (mirror, clusters_differ) in configured.iter().zip(clusters_differ) {
+            mirrors.start_mirror(mirror, clusters_differ, Origin::ProcessStart)?;
         }
         mirrors.publish();
         Ok(mirrors)
@@ -92,7 +100,7 @@ impl Mirrors {
         loop {
             self.give_up_orphans();
             tokio::select! {
-                // First, because the mirrors end by the same stop.
+                // The stop comes first, so that a mirror that ends by it does not count as failed.
                 biased;
                 () = self.process.stop.cancelled() => break,
                 Some(ended) = self.tasks.join_next() => {
@@ -121,7 +129,7 @@ impl Mirrors {
         let running = self.running.remove(name);
         match outcome {
             Err(reason @ AppError::Topics { .. })
-                if running.is_some_and(|running| !running.from_start) =>
+                if running.is_some_and(|running| running.origin == Origin::Reload) =>
             {
                 error!(
                     mirror = name,
@@ -169,7 +177,7 @@ impl Mirrors {
             .store(memory_of_each_mirror(&self.config), Ordering::Relaxed);
         for mirror in self.config.mirrors.clone() {
             if !self.running.contains_key(&mirror.name) {
-                self.start_mirror(&mirror, CancellationToken::new(), false)?;
+                self.start_mirror(&mirror, CancellationToken::new(), Origin::Reload)?;
             }
         }
 
@@ -227,6 +235,7 @@ impl Mirrors {
         Ok(())
     }
 
+    /// Shows the running mirrors to the other parts of the process.
     fn publish(&self) {
         let views = self.config.mirrors.iter();
         let views = views.filter_map(|mirror| self.running.get(&mirror.name));
@@ -236,7 +245,8 @@ impl Mirrors {
         self.views.send_replace(views);
     }
 
-    /// Releases revoked partitions that belong to no mirror of this process any more.
+    /// Releases the partitions that the group has revoked and that belong to no running mirror. No
+    /// mirror would release them, so they could never go to another process.
     fn give_up_orphans(&self) {
         let membership = Arc::clone(&self.process.group.membership().borrow());
         let views = self.views.borrow();
@@ -259,8 +269,8 @@ impl Mirrors {
     fn start_mirror(
         &mut self,
         mirror: &Mirror,
-        compared: CancellationToken,
-        from_start: bool,
+        clusters_differ: CancellationToken,
+        origin: Origin,
     ) -> Result<(), AppError> {
         let builder = MirrorBuilder {
             config: &self.config,
@@ -268,7 +278,7 @@ impl Mirrors {
             process: &self.process,
             earlier_filters: self.earlier.get(&mirror.name).cloned().unwrap_or_default(),
             memory_share: Arc::clone(&self.memory_share),
-            compared,
+            compared: clusters_differ,
             first_takeover: &mut self.takeover,
         };
         let (view, tasks) = builder.build()?;
@@ -276,7 +286,7 @@ impl Mirrors {
         let running = Running {
             stop: tasks.stop_token(),
             view,
-            from_start,
+            origin,
         };
         let name = mirror.name.clone();
         self.tasks.spawn(async move { (name, tasks.run().await) });

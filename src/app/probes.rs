@@ -26,8 +26,9 @@ use crate::view::{MirrorView, View};
 
 /// The time between two probes, and the time limit of each.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// Shorter than the time after which a stop takes a source for dead.
-const HEARSAY_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two questions to other processes about a silent source. Shorter than the time
+/// after which a stop takes a source for dead.
+const ASK_OTHERS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Probes {
     pub(crate) view: View,
@@ -154,8 +155,8 @@ impl Probes {
             .iter()
             .all(|(target, has_failed)| *has_failed || !is_broker(target));
 
-        // A fetch fails only after the request timeout, and a stop would wait for the source once
-        // more.
+        // If no process reaches the source, it counts as failed at once. Otherwise only a fetch
+        // would fail, after the request timeout, and a stop would wait for the source that long.
         if is_silent
             && contact.reachable
             && contact.since_last_answer > Some(SILENT)
@@ -165,7 +166,8 @@ impl Probes {
             mirror.source_contact.failed(&error);
         }
 
-        // An old connection outlives a password, so a failed listing counts too.
+        // An open connection still answers probes after a password has changed. So the source also
+        // counts as lost if another request has failed.
         let is_lost = is_silent || contact.error.is_some();
         if is_lost {
             failed.retain(|target, _| !is_broker(target));
@@ -184,7 +186,7 @@ impl Probes {
                 .wait_for(|membership| membership.members.len() > 1)
                 .await
                 .ok();
-            sleep(HEARSAY_INTERVAL).await;
+            sleep(ASK_OTHERS_INTERVAL).await;
 
             let mirrors = self.view.mirrors();
             let others = self.view.others();
@@ -221,7 +223,7 @@ impl Probes {
         let contact = mirror.source_contact.view();
         let is_quiet = contact
             .since_last_answer
-            .is_none_or(|since| since > HEARSAY_INTERVAL);
+            .is_none_or(|since| since > ASK_OTHERS_INTERVAL);
         contact.error.is_some() || (is_quiet && self.is_stopping(&mirror.configured.name))
     }
 

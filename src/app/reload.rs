@@ -40,37 +40,37 @@ impl Reload {
     /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the
     /// metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        self.succeeded();
+        self.record_success();
         stop.run_until_cancelled(self.watch()).await;
     }
 
     async fn watch(&mut self) {
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut known = self.stamp().await;
-        let mut last = known;
+        let mut loaded = self.stamp().await;
+        let mut last_polled = loaded;
         loop {
             tokio::select! {
                 Some(()) = self.hangup.recv() => {
                     info!(signal = "SIGHUP", "reloading the configuration");
-                    known = self.stamp().await;
-                    last = known;
+                    loaded = self.stamp().await;
+                    last_polled = loaded;
                 }
                 _ = polls.tick() => {
-                    let now = self.stamp().await;
+                    let polled = self.stamp().await;
                     // Wait until the file stays unchanged: a program may still write it.
-                    let is_settled = now == last;
-                    last = now;
-                    if now == known || !is_settled {
+                    let is_settled = polled == last_polled;
+                    last_polled = polled;
+                    if polled == loaded || !is_settled {
                         continue;
                     }
-                    known = now;
+                    loaded = polled;
                 }
             }
 
             match self.load().await {
                 Ok(config) => {
-                    self.succeeded();
+                    self.record_success();
                     if self.configs.send(config).await.is_err() {
                         return;
                     }
@@ -93,7 +93,7 @@ impl Reload {
         clippy::as_conversions,
         reason = "milliseconds since 1970 have 41 bits"
     )]
-    fn succeeded(&self) {
+    fn record_success(&self) {
         self.metrics.config_last_reload_successful.set(1);
         self.metrics
             .config_last_reload_success_timestamp_seconds

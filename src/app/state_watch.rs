@@ -11,8 +11,10 @@ use truemirror_coordinator::{Handle, Unwritable};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_metrics::Metrics;
 
-/// The pause between two checks while a fault is in sight, and otherwise.
+/// The pause between two checks while the state topic is not ready, or the last check found a
+/// fault.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
+/// The pause between two checks while all is well.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A state partition is ready after its first write. A longer wait counts as a refusal, also
@@ -49,8 +51,10 @@ impl StateWatch {
             let checked = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
             checked_at = Instant::now();
 
-            // An election is over before the second check.
-            let is_repeated = std::mem::replace(&mut had_cause, matches!(checked, Ok(Some(_))));
+            // A cause counts only if two checks in a row find one: the election of a leader is over
+            // sooner.
+            let is_repeated = had_cause;
+            had_cause = matches!(checked, Ok(Some(_)));
             match checked {
                 // A silent destination has its own alert.
                 Err(error) => {

@@ -22,10 +22,12 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use crate::view::{MirrorView, View};
 
-/// With a session of 10 s, a dead partner is named within a minute.
+/// The pause between two regular inspections. With a session timeout of 10 s, the log names a dead
+/// process of the other site within a minute.
 const INTERVAL: Duration = Duration::from_secs(30);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A failover gives so much time to a source that has not answered for as long.
+/// The time limit of an urgent request, if the source has already been silent for this long. Also
+/// the time that this process has before it asks the others.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 fn silent_clusters(verdicts: &[Verdict]) -> usize {
@@ -37,7 +39,7 @@ fn silent_clusters(verdicts: &[Verdict]) -> usize {
 }
 
 impl View {
-    /// The report of another process alone.
+    /// Asks another process for its report. That process does not ask further ones.
     pub(crate) async fn ask(
         &self,
         address: &Address,
@@ -74,9 +76,7 @@ impl View {
         Report {
             mirrors: join_all(inspections).await.concat(),
             coordinates: names.filter(|name| self.states.coordinates(name)).collect(),
-            is_impaired: !self.group.lease().may_decide()
-                || !self.states.model().is_loaded()
-                || *self.group.paths().borrow() != Paths::default(),
+            is_impaired: self.is_impaired(),
             is_loading: !self.states.model().is_loaded(),
             peers: self
                 .others()
@@ -84,6 +84,13 @@ impl View {
                 .map(|member| member.advertised.to_string())
                 .collect(),
         }
+    }
+
+    /// True if this process has no lease, lacks the states, or has a broken path.
+    fn is_impaired(&self) -> bool {
+        !self.group.lease().may_decide()
+            || !self.states.model().is_loaded()
+            || *self.group.paths().borrow() != Paths::default()
     }
 
     /// A request can name a mirror also by the name of its pair. No name means all mirrors.
@@ -153,7 +160,8 @@ impl View {
         let reaches_clusters =
             |report: &Report| !report.mirrors.is_empty() && silent_clusters(&report.mirrors) == 0;
 
-        // A healthy process is done by then, and asks nobody.
+        // The delay spares the other processes: `inspect` drops this future as soon as both
+        // clusters have answered here.
         tokio::time::sleep(SHORT_TIMEOUT).await;
 
         let request = Depth::Contact.request(Some(mirror), limit / 2);
@@ -236,21 +244,19 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
     const CODES: [Code; 3] = [Code::NoProcess, Code::RightsMissing, Code::IncompleteCopy];
 
     let mut current = BTreeSet::new();
-    for Verdict {
-        mirror, findings, ..
-    } in verdicts
-    {
-        for finding in findings {
-            let is_for_log = CODES.into_iter().any(|code| finding.is(code));
-            if is_for_log && current.insert(finding.text.clone()) && !logged.contains(&finding.text)
-            {
-                warn!(
-                    mirror,
-                    code = finding.code,
-                    "{}; {}",
-                    finding.text,
-                    finding.remedy
-                );
+    for verdict in verdicts {
+        let mirror = &verdict.mirror;
+        for finding in &verdict.findings {
+            if !CODES.into_iter().any(|code| finding.is(code)) {
+                continue;
+            }
+
+            let Finding {
+                code, text, remedy, ..
+            } = finding;
+            let is_first_of_its_text = current.insert(text.clone());
+            if is_first_of_its_text && !logged.contains(text) {
+                warn!(mirror, code, "{text}; {remedy}");
             }
         }
     }
@@ -261,8 +267,8 @@ fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
     Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
 }
 
-/// Removes the first ends that a copy has reached, and the acknowledgements of deleted rescue
-/// topics.
+/// Removes the notes that are of no more use: the first ends of a source that its copy has reached,
+/// and the acknowledgements of deleted rescue topics.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,
@@ -291,12 +297,14 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         .ok()?;
     let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
 
-    // After a stop, the records of clients would count as copies.
-    first_ends.retain(|name, first| {
-        is_held(name)
-            && ends
-                .get(name)
-                .is_some_and(|now| first.iter().all(|(index, end)| now.get(index) >= Some(end)))
+    // The topic may have been stopped during the requests. Then the records of clients would count
+    // as copies.
+    first_ends.retain(|name, first_ends| {
+        let Some(ends) = ends.get(name) else {
+            return false;
+        };
+        let is_reached = |(partition, first_end)| ends.get(partition) >= Some(first_end);
+        is_held(name) && first_ends.iter().all(is_reached)
     });
     acknowledged.retain(|name| metadata.id_of(name).is_none());
 

@@ -43,7 +43,7 @@ use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 /// meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The data of one mirror.
+/// The handles through which the other parts of the process reach one mirror.
 #[derive(Clone)]
 pub(super) struct MirrorView {
     pub(super) topics: watch::Receiver<Arc<TopicSet>>,
@@ -311,10 +311,14 @@ fn destination_view(mirrors: &[MirrorView]) -> ContactView {
 /// The leader of the group assigns no work, not even the state topic, before it knows the topics of
 /// all mirrors.
 fn unknown_work<'n>(
-    leads: bool,
-    mut mirrors: impl Iterator<Item = (&'n str, bool)>,
+    may_lead: bool,
+    mut knows_topics: impl Iterator<Item = (&'n str, bool)>,
 ) -> Option<String> {
-    let (name, _) = mirrors.find(|(_, known)| leads && !known)?;
+    if !may_lead {
+        return None;
+    }
+
+    let (name, _) = knows_topics.find(|(_, are_known)| !are_known)?;
     Some(format!(
         "the topics of mirror {name} are not known yet, and no process gets new work before"
     ))

@@ -75,13 +75,15 @@ impl Config {
             other_site: _,
             first_active: _,
         } = self;
-        let destination = Destination {
+
+        // `changes_to` counts a new name as a change of the mirrors.
+        let renamed_destination = Destination {
             name: new.destination.name.clone(),
             ..destination.clone()
         };
 
         let tables = [
-            ("[destination]", destination != new.destination),
+            ("[destination]", renamed_destination != new.destination),
             ("[listener]", *listener != new.listener),
             ("[http]", *http != new.http),
             ("[state]", *state != new.state),

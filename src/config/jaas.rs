@@ -2,6 +2,7 @@
 //! nor put a value into an error.
 
 use std::collections::BTreeMap;
+use std::str::Chars;
 
 use zeroize::Zeroizing;
 
@@ -22,22 +23,23 @@ impl Jaas {
     }
 
     fn parse_module(text: &str) -> Option<Self> {
-        let (module, rest) = word(text)?;
-        let (flag, mut rest) = word(rest)?;
+        let (module, rest) = split_word(text)?;
+        let (flag, mut rest) = split_word(rest)?;
         let flags = ["required", "requisite", "sufficient", "optional"];
         if !flags.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
             return None;
         }
 
         let mut options = BTreeMap::new();
-        while let Some((name, behind)) = word(rest) {
-            let (value, behind) = value(skip(skip(behind).strip_prefix('=')?))?;
+        while let Some((name, behind)) = split_word(rest) {
+            let behind_equals = skip_blanks(behind).strip_prefix('=')?;
+            let (value, behind) = split_value(skip_blanks(behind_equals))?;
             options.insert(name.to_owned(), value);
             rest = behind;
         }
 
-        let rest = skip(rest);
-        let is_end = skip(rest.strip_prefix(';').unwrap_or(rest)).is_empty();
+        let rest = skip_blanks(rest);
+        let is_end = skip_blanks(rest.strip_prefix(';').unwrap_or(rest)).is_empty();
         is_end.then(|| Self {
             module: module.to_owned(),
             options,
@@ -46,7 +48,7 @@ impl Jaas {
 }
 
 /// The text behind white space and comments.
-fn skip(mut text: &str) -> &str {
+fn skip_blanks(mut text: &str) -> &str {
     loop {
         text = text.trim_start();
         let end = match text.get(..2) {
@@ -59,15 +61,15 @@ fn skip(mut text: &str) -> &str {
 }
 
 /// The next name, and the text behind it.
-fn word(text: &str) -> Option<(&str, &str)> {
-    let text = skip(text);
+fn split_word(text: &str) -> Option<(&str, &str)> {
+    let text = skip_blanks(text);
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"._-$".contains(c));
-    Some(text.split_at(end.unwrap_or(text.len()))).filter(|(word, _)| !word.is_empty())
+    let (word, behind) = text.split_at(end.unwrap_or(text.len()));
+    (!word.is_empty()).then_some((word, behind))
 }
 
-/// The value at the start of `text`, and the text behind it. Escapes are those of Java's
-/// `StreamTokenizer`.
-fn value(text: &str) -> Option<(Zeroizing<String>, &str)> {
+/// The value at the start of `text`, and the text behind it.
+fn split_value(text: &str) -> Option<(Zeroizing<String>, &str)> {
     let mut value = Zeroizing::new(String::with_capacity(text.len()));
     let mut rest = text.chars();
     let quote = rest.next()?;
@@ -80,31 +82,41 @@ fn value(text: &str) -> Option<(Zeroizing<String>, &str)> {
     }
 
     loop {
-        let character = match rest.next()? {
+        match rest.next()? {
             end if end == quote => return Some((value, rest.as_str())),
-            '\\' => match rest.next()? {
-                'a' => '\x07',
-                'b' => '\x08',
-                'f' => '\x0c',
-                'n' => '\n',
-                'r' => '\r',
-                't' => '\t',
-                'v' => '\x0b',
-                first @ '0'..='7' => {
-                    let mut code = first.to_digit(8)?;
-                    let more = if first <= '3' { 2 } else { 1 };
-                    for digit in rest.clone().take(more).map_while(|c| c.to_digit(8)) {
-                        code = (code << 3) | digit;
-                        rest.next();
-                    }
-                    char::from_u32(code)?
-                }
-                other => other,
-            },
-            other => other,
-        };
-        value.push(character);
+            '\\' => value.push(unescape(&mut rest)?),
+            other => value.push(other),
+        }
     }
+}
+
+/// Takes the escape that follows a backslash from `rest`. Escapes are those of Java's
+/// `StreamTokenizer`.
+fn unescape(rest: &mut Chars<'_>) -> Option<char> {
+    Some(match rest.next()? {
+        'a' => '\x07',
+        'b' => '\x08',
+        'f' => '\x0c',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        'v' => '\x0b',
+        first @ '0'..='7' => {
+            // An octal code is at most 377.
+            let further_digits = if first <= '3' { 2 } else { 1 };
+            let mut code = first.to_digit(8)?;
+            for digit in rest
+                .clone()
+                .take(further_digits)
+                .map_while(|c| c.to_digit(8))
+            {
+                code = (code << 3) | digit;
+                rest.next();
+            }
+            char::from_u32(code)?
+        }
+        other => other,
+    })
 }
 
 #[cfg(test)]

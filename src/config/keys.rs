@@ -18,9 +18,9 @@ use super::document::{Section, Text};
 use super::security_keys::{
     read_path, read_secret_source, read_security, read_server_identity, read_server_tls,
 };
-use super::servers::read_servers;
+use super::servers::{ListedServer, read_servers};
 use super::takeover::read_takeover;
-use super::topics::{Surroundings, read_patterns, read_topics};
+use super::topics::{OuterKeys, read_patterns, read_topics};
 use super::{
     Acks, AclFilter, Acls, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups,
     Http, Limits, Listener, Log, LogFormat, Mirror, NameFilter, Policy, Quotas, ServerTls, Source,
@@ -127,13 +127,11 @@ fn read_destination(section: &Section<'_>) -> Destination {
         "the node.id of a broker, a whole number from 0",
     );
     let security = section.read("security", read_security);
+    let servers = read_servers(section, SERVERS, SERVERS_EXAMPLE, &security);
 
     Destination {
         broker_id: Some(broker_id).filter(|id| *id >= 0),
-        bootstrap_servers: read_servers(section, SERVERS, SERVERS_EXAMPLE, &security)
-            .into_iter()
-            .map(|(server, _)| server)
-            .collect(),
+        bootstrap_servers: servers.into_iter().map(|server| server.address).collect(),
         connection: Connection {
             client_id: section.text("client_id", "truemirror").text,
             request_timeout: section.duration("request_timeout", Duration::from_secs(30)),
@@ -175,9 +173,9 @@ fn read_listener(section: &Section<'_>) -> Listener {
         read_path(sasl, "users_file")
     });
 
-    let logs_in =
-        users_file.is_some() || tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
-    let may_expose = insecure || (tls.is_some() && logs_in);
+    let has_client_certificates = tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
+    let has_login = users_file.is_some() || has_client_certificates;
+    let may_expose = insecure || (tls.is_some() && has_login);
     let remedy = "[listener.tls] with a client_ca_file or with [listener.sasl]";
 
     let (bind, _) = read_bind(section, LISTENER_BIND, may_expose, remedy);
@@ -297,12 +295,10 @@ fn read_log(section: &Section<'_>) -> Log {
 fn check_level(level: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
+    // A directive with brackets can have commas of its own, so only the parser can judge it.
     if !level.contains('[') {
-        for word in level
-            .split(',')
-            .map(str::trim)
-            .filter(|word| !word.contains('='))
-        {
+        let directives = level.split(',').map(str::trim);
+        for word in directives.filter(|directive| !directive.contains('=')) {
             if !LEVELS.contains(&word.to_ascii_lowercase().as_str()) {
                 return Err(format!("{word:?} is not a level"));
             }
@@ -332,12 +328,12 @@ fn read_mirror(
     }
     let pair = read_pair(section, name.as_ref());
 
-    let surroundings = Surroundings {
+    let outer_keys = OuterKeys {
         state_topic,
         destination_name: destination.name.as_deref(),
         is_paired: pair.is_some(),
     };
-    let topics = section.read("topics", |topics| read_topics(topics, surroundings));
+    let topics = section.read("topics", |topics| read_topics(topics, outer_keys));
     let acls = section.read("acls", |acls| read_acls(acls, &topics.filter));
 
     Mirror {
@@ -417,10 +413,10 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
     let security = section.read("security", read_security);
     let servers = read_servers(section, SERVERS, SERVERS_EXAMPLE, &security);
 
-    for (server, at) in &servers {
-        if destination.bootstrap_servers.contains(server) {
+    for ListedServer { address, at } in &servers {
+        if destination.bootstrap_servers.contains(address) {
             let message = format!(
-                "{server} is also a bootstrap server of [destination], allowed: another cluster, \
+                "{address} is also a bootstrap server of [destination], allowed: another cluster, \
                  because the copy has the same topic names"
             );
             section.report(SERVERS, *at, &message);
@@ -429,7 +425,7 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
 
     Source {
         name,
-        bootstrap_servers: servers.into_iter().map(|(server, _)| server).collect(),
+        bootstrap_servers: servers.into_iter().map(|server| server.address).collect(),
         cluster_id: section.optional_text("cluster_id").map(|id| id.text),
         security,
     }
@@ -547,8 +543,10 @@ fn read_append(section: &Section<'_>) -> Append {
 
 /// `None` without a limit.
 fn read_rate(section: &Section<'_>) -> Option<usize> {
-    let rate = section.memory("max_bytes_per_second", usize::MAX);
-    Some(rate).filter(|bytes| *bytes != usize::MAX)
+    const NO_LIMIT: usize = usize::MAX;
+
+    let rate = section.memory("max_bytes_per_second", NO_LIMIT);
+    (rate != NO_LIMIT).then_some(rate)
 }
 
 fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {

@@ -74,7 +74,7 @@ impl Properties {
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
 
         let mut entries = IndexMap::new();
-        let mut numbers = IndexMap::new();
+        let mut lines_by_key = IndexMap::new();
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;
@@ -87,16 +87,16 @@ impl Properties {
             }
             line.push_str(part);
 
-            let (key, value) = split(&line);
+            let (key, value) = split_entry(&line);
             let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
                 return Err(PropertiesSyntaxError::Escape { line: number });
             };
-            numbers.insert(key.clone(), number);
+            lines_by_key.insert(key.clone(), number);
             entries.insert(key, Zeroizing::new(value));
         }
         Ok(Self {
             entries,
-            lines: numbers,
+            lines: lines_by_key,
         })
     }
 
@@ -166,7 +166,7 @@ fn continued(line: &str) -> Option<&str> {
 }
 
 /// Key and value of a line, with their escapes.
-fn split(line: &str) -> (&str, &str) {
+fn split_entry(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
         let ends = !escaped && (c == '=' || c == ':' || BLANKS.contains(&c));

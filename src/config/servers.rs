@@ -21,14 +21,14 @@ pub struct Server {
 pub fn split_servers(text: &str) -> Vec<Result<Server, HostPortError>> {
     let entries = text.split(|c: char| c == ',' || c.is_whitespace());
     let entries = entries.filter(|entry| !entry.is_empty());
-    let mut servers: Vec<_> = entries.map(server).collect();
+    let mut servers: Vec<_> = entries.map(parse_server).collect();
     if servers.is_empty() {
-        servers.push(server(text));
+        servers.push(parse_server(text));
     }
     servers
 }
 
-fn server(text: &str) -> Result<Server, HostPortError> {
+fn parse_server(text: &str) -> Result<Server, HostPortError> {
     let with_scheme = text.split_once("://").and_then(|(scheme, rest)| {
         let mut known = PROTOCOLS.into_iter();
         Some((known.find(|name| name.eq_ignore_ascii_case(scheme))?, rest))
@@ -41,14 +41,20 @@ fn server(text: &str) -> Result<Server, HostPortError> {
     Ok(Server { address, scheme })
 }
 
-/// The servers of the required `key`, with their places in the file. `security` is the table for
-/// connections to them.
+/// A server in the file.
+pub(super) struct ListedServer {
+    pub(super) address: Address,
+    /// The byte of the file at which its text begins.
+    pub(super) at: usize,
+}
+
+/// The servers of the required `key`. `security` is the table for connections to them.
 pub(super) fn read_servers(
     section: &Section<'_>,
     key: &'static str,
     example: &str,
     security: &Security,
-) -> Vec<(Address, usize)> {
+) -> Vec<ListedServer> {
     let protocol = security.protocol();
     let mut servers = Vec::new();
 
@@ -64,7 +70,10 @@ pub(super) fn read_servers(
                         );
                         section.report(key, text.at, &message);
                     }
-                    servers.push((address, text.at));
+                    servers.push(ListedServer {
+                        address,
+                        at: text.at,
+                    });
                 }
                 Err(error) => section.report(key, text.at, &error.to_string()),
             }

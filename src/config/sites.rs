@@ -47,17 +47,18 @@ fn table<'v, 't>(root: &'v mut DeTable<'t>, path: &[&'static str]) -> Option<&'v
     })
 }
 
-fn text(table: &DeTable<'_>, key: &str) -> Option<String> {
+fn text_of(table: &DeTable<'_>, key: &str) -> Option<String> {
     Some(table.get(key)?.get_ref().as_str()?.to_owned())
 }
 
-fn set(table: &mut DeTable<'_>, key: &'static str, text: String) {
+fn set_text(table: &mut DeTable<'_>, key: &'static str, text: String) {
     table.insert(
         Spanned::new(0..0, key.into()),
         Spanned::new(0..0, DeValue::String(text.into())),
     );
 }
 
+/// The keys of `over` win. Tables that both have are merged key by key.
 fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
     for (key, mut value) in over {
         match (into.get_mut(&key).and_then(as_table), as_table(&mut value)) {
@@ -70,16 +71,16 @@ fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
 /// Turns the tables of one mirror into those of its way back. `None` if a value has the wrong type.
 pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     let mirror = table(root, &["mirror"])?;
-    let name = text(mirror, "name")?;
-    let pair = text(mirror, "pair").unwrap_or_else(|| way_back(&name));
-    set(mirror, "name", pair);
-    set(mirror, "pair", name);
+    let name = text_of(mirror, "name")?;
+    let pair = text_of(mirror, "pair").unwrap_or_else(|| way_back(&name));
+    set_text(mirror, "name", pair);
+    set_text(mirror, "pair", name);
 
     // The controllers in [destination.takeover] are those of the old destination. So the way back
     // has neither that table, nor the method that needs it.
     let fill = mirror.get_mut("fill").and_then(as_table);
     if let Some(fill) = fill
-        && text(fill, "method").as_deref() == Some("takeover")
+        && text_of(fill, "method").as_deref() == Some("takeover")
     {
         fill.remove("method");
     }
@@ -100,7 +101,7 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
 /// The name of the source, if the file has a single mirror.
 pub(crate) fn source_name(root: &mut DeTable<'_>) -> Option<String> {
     let mirror = as_table(root.get_mut("mirror")?)?;
-    text(as_table(mirror.get_mut("source")?)?, "name")
+    text_of(as_table(mirror.get_mut("source")?)?, "name")
 }
 
 /// Makes the tables those of `site`; by default it is the destination. Returns the other site, if
@@ -110,7 +111,7 @@ pub(crate) fn resolve(
     site: Option<&str>,
 ) -> Result<Option<String>, SiteError> {
     let destination = root.get_mut("destination").and_then(as_table);
-    let destination = destination.and_then(|table| text(table, "name"));
+    let destination = destination.and_then(|table| text_of(table, "name"));
 
     // A file without [site] describes only the site of its destination.
     let Some(mut sites) = root.remove("site") else {
@@ -154,18 +155,18 @@ pub(crate) fn resolve(
     Ok(Some(other_site))
 }
 
-/// Both directions of a pair repair their standby.
+/// Names the way back, and lets both directions repair a copy that differs from its source.
 fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
     let can_truncate = table(root, &["destination"])?.contains_key("takeover");
     let mirror = table(root, &["mirror"])?;
     if !mirror.contains_key("pair") {
-        set(mirror, "pair", way_back(&text(mirror, "name")?));
+        set_text(mirror, "pair", way_back(&text_of(mirror, "name")?));
     }
 
     let policy = table(mirror, &["policy"])?;
     if !policy.contains_key("on_divergence") {
         let repair = if can_truncate { "truncate" } else { "recreate" };
-        set(policy, "on_divergence", repair.to_owned());
+        set_text(policy, "on_divergence", repair.to_owned());
     }
     Some(())
 }

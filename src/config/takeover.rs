@@ -48,7 +48,7 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     let controllers = read_servers(section, "controllers", example, &security);
     let controllers = controllers
         .into_iter()
-        .map(|(address, _)| address)
+        .map(|server| server.address)
         .collect();
 
     section.require("broker_id", "900");

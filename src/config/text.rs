@@ -5,32 +5,35 @@ use std::borrow::Cow;
 
 /// Decodes the bytes of a file. The error names the encoding fault and the fix.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks::<2>();
-        let decoded = char::decode_utf16(pairs.iter().copied().map(unit));
-        // Full capacity from the start: a growing buffer would leave copies of a secret in memory.
-        let mut text = String::with_capacity(rest.len().saturating_mul(3).div_ceil(2));
-        for character in decoded {
-            text.push(character.map_err(|_| "it is damaged UTF-16")?);
-        }
-        match odd {
-            [] => Ok(Cow::Owned(text)),
-            _ => Err("it is damaged UTF-16"),
-        }
-    };
     if let Some(rest) = bytes.strip_prefix(b"\xff\xfe") {
-        return utf16(rest, u16::from_le_bytes);
+        return decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned);
     }
     if let Some(rest) = bytes.strip_prefix(b"\xfe\xff") {
-        return utf16(rest, u16::from_be_bytes);
+        return decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned);
     }
+
     let rest = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     if rest.contains(&0) {
         return Err("it is binary, or UTF-16 without a byte-order mark; save it as UTF-8");
     }
-    let text = std::str::from_utf8(rest);
-    text.map(Cow::Borrowed)
-        .map_err(|_| "it is not UTF-8; save it as UTF-8")
+    let text = std::str::from_utf8(rest).map_err(|_| "it is not UTF-8; save it as UTF-8")?;
+    Ok(Cow::Borrowed(text))
+}
+
+fn decode_utf16(bytes: &[u8], unit_of: fn([u8; 2]) -> u16) -> Result<String, &'static str> {
+    const DAMAGED: &str = "it is damaged UTF-16";
+
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    if !odd_byte.is_empty() {
+        return Err(DAMAGED);
+    }
+
+    // Full capacity from the start: a growing buffer would leave copies of a secret in memory.
+    let mut text = String::with_capacity(bytes.len().saturating_mul(3).div_ceil(2));
+    for character in char::decode_utf16(pairs.iter().copied().map(unit_of)) {
+        text.push(character.map_err(|_| DAMAGED)?);
+    }
+    Ok(text)
 }
 
 #[cfg(test)]

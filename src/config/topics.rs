@@ -9,7 +9,7 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use crate::document::{Section, Text};
 use crate::{NamePatterns, OnUnselected, TopicFilter, Topics, is_topic_name};
 
-/// Configs that depend on the cluster.
+/// Topic configs that depend on the cluster, and by default are not copied.
 const CONFIG_EXCLUDE: [&str; 6] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
@@ -21,18 +21,18 @@ const CONFIG_EXCLUDE: [&str; 6] = [
 
 /// The keys of other tables on which `[mirror.topics]` depends.
 #[derive(Clone, Copy)]
-pub(crate) struct Surroundings<'c> {
+pub(crate) struct OuterKeys<'c> {
     pub(crate) state_topic: &'c str,
     pub(crate) destination_name: Option<&'c str>,
     pub(crate) is_paired: bool,
 }
 
-pub(crate) fn read_topics(section: &Section<'_>, surroundings: Surroundings<'_>) -> Topics {
-    let Surroundings {
+pub(crate) fn read_topics(section: &Section<'_>, outer_keys: OuterKeys<'_>) -> Topics {
+    let OuterKeys {
         state_topic,
         destination_name,
         is_paired,
-    } = surroundings;
+    } = outer_keys;
     let prefix = TopicPrefix::new(&read_prefix(section), state_topic, destination_name);
     let start = read_start(section);
 
@@ -63,7 +63,8 @@ pub(crate) fn read_topics(section: &Section<'_>, surroundings: Surroundings<'_>)
         on_unselected: read_on_unselected(section),
     };
 
-    // A stop turns the direction of a pair. A typing error in a pattern must not do that.
+    // The stop of a topic hands it to the other mirror of the pair. A typing error in a pattern
+    // must not do that.
     if is_paired {
         topics.on_unselected = OnUnselected::Keep;
     }
@@ -95,12 +96,10 @@ fn read_prefix(section: &Section<'_>) -> String {
     };
 
     let text = &prefix.text;
-    let example = format!("{}t", prefix.text);
-    if !is_topic_name(&example)
-        || !may_be_mirrored(&example, false)
-        || text.starts_with('_')
-        || !text.ends_with(['.', '_', '-'])
-    {
+    let name_of_a_copy = format!("{text}t");
+    let makes_valid_names =
+        is_topic_name(&name_of_a_copy) && may_be_mirrored(&name_of_a_copy, false);
+    if !makes_valid_names || text.starts_with('_') || !text.ends_with(['.', '_', '-']) {
         let message = format!(
             "found {text:?}, allowed: the start of a topic name that ends with one of . _ - such \
              as \"eu.\""
@@ -121,11 +120,8 @@ fn read_start(section: &Section<'_>) -> Start {
         (text, None) => {
             let allowed =
                 r#""earliest", "latest", or a time in UTC such as "2026-01-31T08:00:00Z""#;
-            section.report(
-                "start",
-                start.at,
-                &format!("found {text:?}, allowed: {allowed}"),
-            );
+            let message = format!("found {text:?}, allowed: {allowed}");
+            section.report("start", start.at, &message);
             Start::Earliest
         }
     }

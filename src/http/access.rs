@@ -41,14 +41,15 @@ impl BearerToken {
     }
 
     /// True if a request with these headers carries the token that the file has now.
-    pub(super) async fn is_in(&self, headers: &HeaderMap) -> bool {
+    pub(super) async fn admits(&self, headers: &HeaderMap) -> bool {
         let header = headers.get(AUTHORIZATION);
-        let Some(shown) = header.and_then(|header| bearer(header.as_bytes())) else {
+        let Some(presented) = header.and_then(|header| bearer_credentials(header.as_bytes()))
+        else {
             return false;
         };
 
         match self.digest.current().await {
-            Ok(digest) => digest.fits(shown),
+            Ok(digest) => digest.matches(presented),
             Err(fault) => {
                 warn!(%fault, "http token cannot be read, nobody is let in");
                 false
@@ -59,7 +60,7 @@ impl BearerToken {
 
 /// The credentials of an Authorization header of the scheme Bearer, whose name may be written in
 /// any case (RFC 9110, 11.1).
-fn bearer(header: &[u8]) -> Option<&[u8]> {
+fn bearer_credentials(header: &[u8]) -> Option<&[u8]> {
     let (scheme, rest) = header.split_at_checked(b"Bearer ".len())?;
     scheme
         .eq_ignore_ascii_case(b"Bearer ")
@@ -90,8 +91,8 @@ impl TokenDigest {
         Ok(Self { key, mac })
     }
 
-    fn fits(&self, shown: &[u8]) -> bool {
-        hmac::verify(&self.key, shown, self.mac.as_ref()).is_ok()
+    fn matches(&self, presented: &[u8]) -> bool {
+        hmac::verify(&self.key, presented, self.mac.as_ref()).is_ok()
     }
 }
 
@@ -112,7 +113,7 @@ mod tests {
             ("abc", None),
             ("", None),
         ] {
-            let found = bearer(header.as_bytes());
+            let found = bearer_credentials(header.as_bytes());
             assert_eq!(found, wanted.map(str::as_bytes), "{header:?}");
         }
     }

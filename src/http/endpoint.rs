@@ -73,7 +73,7 @@ impl Endpoint {
         let is_public = is_page || matches!(path, "/livez" | "/readyz");
         if let Some(token) = &self.token
             && !is_public
-            && !token.is_in(headers).await
+            && !token.admits(headers).await
         {
             return unauthorized();
         }
@@ -101,26 +101,8 @@ impl Endpoint {
             "/" => text(StatusCode::OK, PATHS),
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/readyz" => readyz(&(self.sources.readiness)()),
-            "/metrics" => {
-                let sources = self.sources.clone();
-                self.off_thread(METRICS_TEXT, move || {
-                    (sources.refresh)();
-                    Ok(sources.metrics.text()?.into_bytes())
-                })
-                .await
-            }
-            "/api/v1/status" => {
-                let sources = self.sources.clone();
-                let state_error = self
-                    .sources
-                    .state_error
-                    .as_ref()
-                    .and_then(|error| error.borrow().clone());
-                self.json(headers, move || {
-                    status_json::encode(&(sources.status)(), state_error.as_deref())
-                })
-                .await
-            }
+            "/metrics" => self.metrics().await,
+            "/api/v1/status" => self.status(headers).await,
             "/api/v1/peers" => {
                 let responses = (self.sources.peers)().await;
                 self.json(headers, move || peers::encode(&responses)).await
@@ -137,6 +119,25 @@ impl Endpoint {
         }
     }
 
+    async fn metrics(&self) -> Response<Full<Bytes>> {
+        let sources = self.sources.clone();
+        self.off_thread(METRICS_TEXT, move || {
+            (sources.refresh)();
+            Ok(sources.metrics.text()?.into_bytes())
+        })
+        .await
+    }
+
+    async fn status(&self, headers: &HeaderMap) -> Response<Full<Bytes>> {
+        let sources = self.sources.clone();
+        let state_error = sources.state_error.as_ref();
+        let state_error = state_error.and_then(|error| error.borrow().clone());
+
+        let encode = move || status_json::encode(&(sources.status)(), state_error.as_deref());
+        self.json(headers, encode).await
+    }
+
+    /// The lock stays during an inspection, so that other readers wait for its result.
     async fn verdicts(&self) -> Bytes {
         let mut last = self.last_verdicts.lock().await;
         match (&*last, &self.sources.verdicts) {

@@ -62,11 +62,12 @@ impl Lag {
         let is_minimum = !mirror.source.reachable || has_unknown_lag;
         let known_lags = mirrored().filter_map(|partition| partition.known_lag());
         let sum = known_lags.fold(0, i64::saturating_add);
-        let is_telling = mirrored().next().is_some() && (sum > 0 || !is_minimum);
+        // A minimum of 0 would look like a mirror without lag.
+        let is_sum_meaningful = mirrored().next().is_some() && (sum > 0 || !is_minimum);
         let seconds = mirrored().filter_map(|partition| partition.lag_seconds);
 
         Self {
-            records: is_telling.then_some(sum),
+            records: is_sum_meaningful.then_some(sum),
             is_minimum,
             seconds: seconds.reduce(f64::max),
         }

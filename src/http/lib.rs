@@ -87,45 +87,49 @@ pub async fn serve(
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept() => accepted,
         };
-        match accepted {
-            Ok((stream, peer)) => {
-                let (permit, eviction) = match limit.take_idle(peer.ip()) {
-                    Ok(taken) => taken,
-                    Err(error) => {
-                        debug!(%peer, none = ?error, "http connection closed");
-                        continue;
-                    }
-                };
-
-                let serving = serve_client(
-                    stream,
-                    tls.clone(),
-                    permit,
-                    Arc::clone(&endpoint),
-                    stop.clone(),
-                );
-                connections.spawn(async move {
-                    tokio::select! {
-                        biased;
-                        Ok(reached) = eviction => {
-                            debug!(%peer, ?reached, "idle http connection closed for a new one");
-                        }
-                        () = serving => {}
-                    }
-                });
-            }
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // Mostly there are no file descriptors left: connections that end free some.
                 warn!(%error, "http cannot accept a connection");
                 tokio::select! {
                     () = stop.cancelled() => break,
-                    () = sleep(ACCEPT_PAUSE) => {}
+                    () = sleep(ACCEPT_PAUSE) => continue,
                 }
             }
-        }
+        };
+        let (permit, eviction) = match limit.take_idle(peer.ip()) {
+            Ok(taken) => taken,
+            Err(error) => {
+                debug!(%peer, none = ?error, "http connection closed");
+                continue;
+            }
+        };
+
+        let serving = serve_client(
+            stream,
+            tls.clone(),
+            permit,
+            Arc::clone(&endpoint),
+            stop.clone(),
+        );
+        connections.spawn(async move {
+            tokio::select! {
+                biased;
+                Ok(reached) = eviction => {
+                    debug!(%peer, ?reached, "idle http connection closed for a new one");
+                }
+                () = serving => {}
+            }
+        });
     }
 
     drop(listener);
+    drain(connections).await;
+}
+
+/// Gives the connections a moment to end, and then closes the rest.
+async fn drain(mut connections: JoinSet<()>) {
     let drained = timeout(DRAIN, async {
         while connections.join_next().await.is_some() {}
     })

@@ -78,12 +78,13 @@ fn mirror(described: &DescribedMirror) -> MirrorJson<'_> {
     });
     let partitions = described.topics.iter().flat_map(|topic| {
         // A process names an owner only for its own partitions.
-        let own = topic
+        let own_partitions = topic
             .partitions
             .iter()
-            .filter(|partition| partition.sidecar.is_some());
-        own.map(|own| partition(&topic.topic_name, own))
+            .filter(|described| described.sidecar.is_some());
+        own_partitions.map(|described| partition(&topic.topic_name, described))
     });
+
     MirrorJson {
         name: &described.mirror_name,
         source_reachable: described.source_reachable,
@@ -100,6 +101,7 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
         reason: ReasonJson::of(described.error_message.as_deref()),
         retry_attempt: described.retry_attempt.max(0),
         next_retry_seconds: seconds(described.next_retry_ms),
+        // The protocol marks a failure that is not retried by a negative attempt.
         permanent: described.retry_attempt < 0,
         source_last_stable_offset: known(described.source_offset),
         destination_high_watermark: known(described.destination_offset),
@@ -117,6 +119,7 @@ fn known(figure: i64) -> Option<i64> {
     (figure >= 0).then_some(figure)
 }
 
+/// A negative time is unknown.
 fn seconds(millis: i64) -> Option<f64> {
     Some(Duration::from_millis(millis.try_into().ok()?).as_secs_f64())
 }

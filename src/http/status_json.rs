@@ -118,6 +118,7 @@ struct HeldConfigJson<'s> {
     differs: bool,
 }
 
+/// A partition that another process copies, or none.
 #[derive(Serialize)]
 struct OtherPartitionJson<'s> {
     topic: &'s str,
@@ -142,6 +143,7 @@ pub(super) struct ReasonJson {
 }
 
 impl ReasonJson {
+    /// Splits a reason, in the form that the state topic has, into its message and its code.
     pub(super) fn of(stored: Option<&str>) -> Self {
         let reason = stored.map(reason_text::decode);
         let reason = reason.as_ref();
@@ -215,7 +217,7 @@ fn document<'s>(status: &'s Status, state_topic_error: Option<&'s str>) -> Statu
         mirrors: status
             .mirrors
             .iter()
-            .map(|shown| mirror(shown, status.recorded.get(&shown.name)))
+            .map(|running| mirror(running, status.recorded.get(&running.name)))
             .collect(),
     }
 }
@@ -239,7 +241,7 @@ fn member(member: &MemberStatus) -> MemberJson<'_> {
     }
 }
 
-fn name_of(desired: DesiredState) -> &'static str {
+fn state_name(desired: DesiredState) -> &'static str {
     desired.as_state().name()
 }
 
@@ -253,19 +255,20 @@ fn cluster(cluster: &ClusterStatus) -> ClusterJson<'_> {
     }
 }
 
+/// `recorded` is what the state topic has of this mirror.
 fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> MirrorJson<'s> {
-    let own = |status: &'s PartitionStatus| {
-        let desired = recorded.and_then(|mirror| mirror.topics.get(&status.topic));
+    let own_partition = |status: &'s PartitionStatus| {
+        let desired = recorded.and_then(|recorded| recorded.topics.get(&status.topic));
         partition(status, desired.copied())
     };
-    let error = |error: &'s TopicError| TopicErrorJson {
-        topic: &error.topic,
-        reason: ReasonJson::of(Some(&error.reason)),
-    };
+    let held_topics = recorded.into_iter().flat_map(|recorded| &recorded.held);
+    let writes_after_stop = recorded
+        .into_iter()
+        .flat_map(|recorded| &recorded.late_writes);
 
     MirrorJson {
         name: &mirror.name,
-        desired: recorded.and_then(RecordedMirror::desired).map(name_of),
+        desired: recorded.and_then(RecordedMirror::desired).map(state_name),
         deleting: recorded.map(|mirror| mirror.deleting),
         source: cluster(&mirror.source),
         pair: mirror.pair.as_ref().map(|pair| PairJson {
@@ -274,24 +277,25 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
             well: pair.is_well,
             summary: &pair.summary,
         }),
-        topic_errors: mirror.topic_errors.iter().map(error).collect(),
+        topic_errors: mirror.topic_errors.iter().map(topic_error).collect(),
         jobs: mirror.jobs.iter().map(job).collect(),
         write_fence: mirror.write_fence.as_deref(),
         group_repeated_records: mirror.group_repeats,
         stop_estimate_seconds: mirror.stop_estimate_seconds,
         switch: mirror.switch.as_deref(),
-        held_topics: recorded
-            .into_iter()
-            .flat_map(|mirror| &mirror.held)
-            .map(held_topic)
-            .collect(),
-        writes_after_stop: recorded
-            .into_iter()
-            .flat_map(|mirror| &mirror.late_writes)
+        held_topics: held_topics.map(held_topic).collect(),
+        writes_after_stop: writes_after_stop
             .map(|(topic, writes)| late_writes(topic, writes))
             .collect(),
-        partitions: mirror.partitions.iter().map(own).collect(),
+        partitions: mirror.partitions.iter().map(own_partition).collect(),
         other_partitions: mirror.elsewhere.iter().map(other_partition).collect(),
+    }
+}
+
+fn topic_error(error: &TopicError) -> TopicErrorJson<'_> {
+    TopicErrorJson {
+        topic: &error.topic,
+        reason: ReasonJson::of(Some(&error.reason)),
     }
 }
 
@@ -345,7 +349,7 @@ fn partition(partition: &PartitionStatus, desired: Option<DesiredState>) -> Part
         topic: &partition.topic,
         partition: partition.partition,
         state: partition.state.name(),
-        desired_state: desired.map(name_of),
+        desired_state: desired.map(state_name),
         reason: ReasonJson::of(partition.reason.as_deref()),
         retry_attempt: partition.retry_attempt,
         next_retry_seconds: partition.next_retry_seconds,

@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub struct ConnectionLimit {
     limit: usize,
-    taken: Arc<Mutex<Taken>>,
+    taken: Arc<Mutex<TakenSlots>>,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
-    /// Counts events. Gives ids, and the order in which connections became idle.
+struct TakenSlots {
+    /// Rises with each event. Its values are the ids of slots, and the times in `idle_since`.
     clock: u64,
     slots: BTreeMap<u64, Slot>,
 }
@@ -99,7 +99,7 @@ impl ConnectionLimit {
     }
 }
 
-impl Taken {
+impl TakenSlots {
     const fn tick(&mut self) -> u64 {
         self.clock = self.clock.saturating_add(1);
         self.clock
@@ -146,7 +146,7 @@ impl Taken {
 #[derive(Debug)]
 pub struct ConnectionPermit {
     id: u64,
-    taken: Arc<Mutex<Taken>>,
+    taken: Arc<Mutex<TakenSlots>>,
 }
 
 impl ConnectionPermit {

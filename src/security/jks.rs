@@ -27,6 +27,7 @@ pub(super) struct Entry<'b> {
     pub(super) certificates: Vec<&'b [u8]>,
 }
 
+/// The bytes that are not read yet. Each method returns `None` if they end too early.
 struct Reader<'b>(&'b [u8]);
 
 impl<'b> Reader<'b> {
@@ -40,11 +41,13 @@ impl<'b> Reader<'b> {
         Some(u32::from_be_bytes(*self.bytes(4)?.first_chunk()?))
     }
 
+    /// Bytes behind a length of two bytes.
     fn text(&mut self) -> Option<&'b [u8]> {
         let length = u16::from_be_bytes(*self.bytes(2)?.first_chunk()?);
         self.bytes(length.into())
     }
 
+    /// Bytes behind a length of four bytes.
     fn data(&mut self) -> Option<&'b [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.bytes(length)
@@ -63,8 +66,7 @@ impl<'b> Reader<'b> {
         let mut certificates = Vec::new();
         for _ in 0..count {
             if version == 2 {
-                // The type of the certificate: X.509.
-                self.text()?;
+                let _certificate_type = self.text()?;
             }
             certificates.push(self.data()?);
         }
@@ -85,16 +87,19 @@ impl<'b> Jks<'b> {
             entries.push(reader.entry(version)?);
         }
 
+        let content_length = bytes.len().checked_sub(reader.0.len())?;
         Some(Self {
             entries,
-            content: bytes.get(..bytes.len().checked_sub(reader.0.len())?)?,
+            content: bytes.get(..content_length)?,
             checksum: reader.bytes(SHA1_OUTPUT_LEN)?,
         })
     }
 
     /// True if the password is right and no byte has changed.
     pub(super) fn is_intact(&self, password: &str) -> bool {
-        sha1(password, &[b"Mighty Aphrodite".as_slice(), self.content]).as_ref() == self.checksum
+        // Java mixes this fixed text into the checksum of every store.
+        let checksum = sha1(password, &[b"Mighty Aphrodite".as_slice(), self.content]);
+        checksum.as_ref() == self.checksum
     }
 }
 

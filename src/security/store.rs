@@ -40,7 +40,8 @@ pub fn store_kind(bytes: &[u8]) -> Option<Store> {
     if bytes.starts_with(jks::MAGIC) {
         return Some(Store::Jks);
     }
-    // PKCS12 is a sequence that begins with the version 3.
+    // PKCS12 is a DER sequence (0x30) that begins with the version 3. The length of the sequence
+    // takes one byte, or the low bits of that byte count the further bytes.
     let content = match bytes {
         [0x30, length @ 0x80..=0x84, rest @ ..] => rest.get(usize::from(*length & 7)..),
         [0x30, _, rest @ ..] => Some(rest),
@@ -75,7 +76,8 @@ pub(super) fn trusted(
     Ok(certificates)
 }
 
-/// The only key of a store. Each of both passwords stands in for the other.
+/// The only key of a store, with its certificates. If the store or the key has no password of its
+/// own, that of the other is tried.
 pub(super) fn identity(
     bytes: &[u8],
     password: Option<&str>,
@@ -87,8 +89,8 @@ pub(super) fn identity(
         pkcs12_key(bytes, password.or(key_password))?
     };
 
-    let own = chain.first().ok_or("has a key without a certificate")?;
-    let key = match with_public_key(&key, own) {
+    let our_certificate = chain.first().ok_or("has a key without a certificate")?;
+    let key = match with_public_key(&key, our_certificate) {
         Some(complete) => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(complete)),
         None => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec())),
     };
@@ -107,7 +109,7 @@ fn jks_key(
     let keys = entries
         .iter()
         .filter_map(|entry| Some((entry.key?, &entry.certificates)));
-    let (encrypted, chain) = only(keys)?;
+    let (encrypted, chain) = only_key(keys)?;
 
     let password = key_password.or(password).ok_or(NO_PASSWORD)?;
     let key = jks::decrypt_key(encrypted, password).ok_or(
@@ -119,7 +121,7 @@ fn jks_key(
 
 fn pkcs12_key(bytes: &[u8], password: Option<&str>) -> Result<StoredKey, &'static str> {
     let archive = open_pkcs12(bytes, password)?;
-    let key = only(archive.keys.iter())?;
+    let key = only_key(archive.keys.iter())?;
     let chain = chain_of(key, &archive.certs);
     Ok((chain, Zeroizing::new(key.key.as_der().to_vec())))
 }
@@ -128,7 +130,7 @@ fn certificate(der: &[u8]) -> CertificateDer<'static> {
     CertificateDer::from(der.to_vec())
 }
 
-fn only<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
+fn only_key<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
     match (keys.next(), keys.next()) {
         (Some(key), None) => Ok(key),
         (None, _) => Err("has no private key: without a client certificate, name no key store"),
@@ -181,6 +183,7 @@ fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<
     let mut chain = Vec::new();
     while let Some(bag) = next {
         let link = certificate(bag.cert.as_der());
+        // A self-signed certificate is its own issuer.
         if chain.contains(&link) {
             break;
         }
@@ -201,29 +204,32 @@ fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     const PUBLIC_KEY_FIELD: u8 = 0xa1;
     const VERSION_1: &[u8] = &[2, 1, 1];
 
-    let (_, outer) = parse_der(pkcs8).ok()?;
-    let (_, inner) = parse_der(outer.as_sequence().ok()?.get(2)?.as_slice().ok()?).ok()?;
-    let BerObjectContent::OctetString(private) = inner.as_sequence().ok()?.get(1)?.content else {
+    // The third field of PKCS #8 wraps the EC key, whose second field is the private number.
+    let (_, wrapper) = parse_der(pkcs8).ok()?;
+    let wrapped = wrapper.as_sequence().ok()?.get(2)?.as_slice().ok()?;
+    let (_, ec_key) = parse_der(wrapped).ok()?;
+    let BerObjectContent::OctetString(private) = ec_key.as_sequence().ok()?.get(1)?.content else {
         return None;
     };
 
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let public: &[u8] = &parsed.public_key().subject_public_key.data;
 
-    let private = Zeroizing::new(element(OCTET_STRING, &[private])?);
-    let public = element(BIT_STRING, &[&[0], public])?;
-    let public = element(PUBLIC_KEY_FIELD, &[public.as_slice()])?;
-    element(
+    let private = Zeroizing::new(der_element(OCTET_STRING, &[private])?);
+    let public = der_element(BIT_STRING, &[&[0], public])?;
+    let public = der_element(PUBLIC_KEY_FIELD, &[public.as_slice()])?;
+    der_element(
         SEQUENCE,
         &[VERSION_1, private.as_slice(), public.as_slice()],
     )
 }
 
 /// An element of DER with at most 255 bytes of content.
-fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
+fn der_element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let length = u8::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).ok()?;
     let mut bytes = Vec::with_capacity(usize::from(length).saturating_add(3));
     bytes.push(tag);
+    // A length from 128 on follows a byte that counts its bytes.
     bytes.extend((length >= 0x80).then_some(0x81_u8));
     bytes.push(length);
     for part in parts {
@@ -232,6 +238,7 @@ fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+/// True if the bytes are a JKS store that opens with `password` and has exactly one key.
 pub(super) fn has_one_jks_key(bytes: &[u8], password: &str) -> bool {
     bytes.starts_with(jks::MAGIC)
         && open_jks(bytes, Some(password))

@@ -120,10 +120,13 @@ impl TlsServer {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.config.current().await.map_err(TlsError::Files)?;
+
+        // A server always has a certificate.
+        let shows_certificate = true;
         TlsAcceptor::from(config)
             .accept(stream)
             .await
-            .map_err(|error| TlsError::of(error, true))
+            .map_err(|error| TlsError::of(error, shows_certificate))
     }
 
     /// The name and the expiry date in the certificate that the client showed; `None` if it showed

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::{AlertDescription, CertificateError as Verdict};
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, CertificateError};
 
 use super::trusted::{Outdated, SelfSigned};
 use super::watched::FileError;
@@ -53,7 +54,8 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// Without a certificate of our own, a refusal may mean that the server requires one.
+    /// Explains the error of a handshake. If we have shown no certificate, a refusal may mean that
+    /// the server requires one.
     pub(super) fn of(error: io::Error, has_certificate: bool) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(cause) => Self::of_rustls(cause, has_certificate),
@@ -69,8 +71,8 @@ impl TlsError {
     pub(super) fn of_rustls(error: &rustls::Error, has_certificate: bool) -> Self {
         match error {
             rustls::Error::InvalidMessage(_) => Self::NotTls,
-            rustls::Error::InvalidCertificate(verdict) => Self::Certificate {
-                why: certificate_message(verdict),
+            rustls::Error::InvalidCertificate(fault) => Self::Certificate {
+                why: certificate_message(fault),
             },
             rustls::Error::AlertReceived(alert) => Self::Refused {
                 alert: format!("{alert:?}"),
@@ -81,38 +83,47 @@ impl TlsError {
     }
 }
 
-fn certificate_message(verdict: &Verdict) -> String {
-    match verdict {
-        Verdict::Expired | Verdict::ExpiredContext { .. } => {
+fn certificate_message(error: &CertificateError) -> String {
+    match error {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "has expired: renew it there, or look at this machine's clock".to_owned()
         }
-        Verdict::NotValidYet | Verdict::NotValidYetContext { .. } => {
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet: look at the clocks of both machines".to_owned()
         }
-        Verdict::UnknownIssuer => "is from an authority that is not trusted here: ca_file or the \
+        CertificateError::UnknownIssuer => {
+            "is from an authority that is not trusted here: ca_file or the \
                                    trust store must hold the certificate of the authority that \
                                    issued it"
-            .to_owned(),
-        Verdict::NotValidForName => "is for another host".to_owned(),
-        Verdict::NotValidForNameContext {
+                .to_owned()
+        }
+        CertificateError::NotValidForName => "is for another host".to_owned(),
+        CertificateError::NotValidForNameContext {
             expected,
             presented,
-        } => format!(
-            "is for another host: {} was asked for, it is for {}; correct the address (brokers \
-             name theirs in advertised.listeners) or the certificate's names",
-            expected.to_str(),
-            if presented.is_empty() {
-                "none".to_owned()
-            } else {
-                presented.join(", ")
-            }
-        ),
-        Verdict::Revoked => "has been revoked".to_owned(),
-        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => {
+        } => other_host_message(expected, presented),
+        CertificateError::Revoked => "has been revoked".to_owned(),
+        CertificateError::Other(other)
+            if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() =>
+        {
             other.to_string()
         }
         other => format!("is not valid: {other}"),
     }
+}
+
+fn other_host_message(expected: &ServerName<'_>, presented: &[String]) -> String {
+    let expected = expected.to_str();
+    let presented = if presented.is_empty() {
+        "none".to_owned()
+    } else {
+        presented.join(", ")
+    };
+
+    format!(
+        "is for another host: {expected} was asked for, it is for {presented}; correct the address \
+         (brokers name theirs in advertised.listeners) or the certificate's names"
+    )
 }
 
 fn alert_message(alert: AlertDescription, has_certificate: bool) -> &'static str {

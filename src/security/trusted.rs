@@ -7,9 +7,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError as Verdict, DigitallySignedStruct, Error, OtherError, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The certificates that are accepted.
@@ -66,7 +64,7 @@ pub(crate) enum Outdated {
 
 impl From<Outdated> for Error {
     fn from(why: Outdated) -> Self {
-        Verdict::Other(OtherError(Arc::new(why))).into()
+        CertificateError::Other(OtherError(Arc::new(why))).into()
     }
 }
 
@@ -91,14 +89,15 @@ fn check_listed(
     host: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| Verdict::BadEncoding)?;
+    let (_, parsed) =
+        X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let validity = parsed.validity();
     if now < validity.not_before.timestamp() {
-        return Err(Verdict::NotValidYet.into());
+        return Err(CertificateError::NotValidYet.into());
     }
     if now > validity.not_after.timestamp() {
-        return Err(Verdict::Expired.into());
+        return Err(CertificateError::Expired.into());
     }
     // Without a list of host names, the common name is the host name. Java and OpenSSL do the same,
     // and `keytool -genkeypair` makes no list.
@@ -106,6 +105,28 @@ fn check_listed(
         return Ok(());
     }
     verify_server_name(&ParsedCertificate::try_from(certificate)?, host)
+}
+
+impl Trusted {
+    /// Judges a certificate that is not for `host`. The host is checked last, so everything else
+    /// about the certificate is valid.
+    fn judge_other_host(
+        &self,
+        certificate: &CertificateDer<'_>,
+        host: &ServerName<'_>,
+        why: CertificateError,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.any_host {
+            return Ok(ServerCertVerified::assertion());
+        }
+
+        match X509Certificate::from_der(certificate) {
+            Ok((_, parsed)) if has_only_common_name(&parsed, host) => {
+                Err(Outdated::CommonName.into())
+            }
+            _ => Err(why.into()),
+        }
+    }
 }
 
 impl ServerCertVerifier for Trusted {
@@ -121,7 +142,7 @@ impl ServerCertVerifier for Trusted {
             return Err(Outdated::Version1.into());
         }
 
-        let verdict = if self.listed.contains(end_entity) {
+        let outcome = if self.listed.contains(end_entity) {
             check_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
         } else {
             self.authorities.verify_server_cert(
@@ -133,29 +154,21 @@ impl ServerCertVerifier for Trusted {
             )
         };
 
-        match verdict {
+        match outcome {
             // A certificate that is marked as an authority's is refused with `Other`.
-            Err(Error::InvalidCertificate(why @ (Verdict::UnknownIssuer | Verdict::Other(_)))) => {
-                match SelfSigned::of(end_entity) {
-                    Some(self_signed) if !self.listed.contains(end_entity) => {
-                        Err(Verdict::Other(OtherError(Arc::new(self_signed))).into())
-                    }
-                    _ => Err(why.into()),
+            Err(Error::InvalidCertificate(
+                why @ (CertificateError::UnknownIssuer | CertificateError::Other(_)),
+            )) => match SelfSigned::of(end_entity) {
+                Some(self_signed) if !self.listed.contains(end_entity) => {
+                    Err(CertificateError::Other(OtherError(Arc::new(self_signed))).into())
                 }
-            }
-            // The host name is checked last, so everything else about the certificate is valid
-            // here.
+                _ => Err(why.into()),
+            },
             Err(Error::InvalidCertificate(
-                Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
-            )) if self.any_host => Ok(ServerCertVerified::assertion()),
-            Err(Error::InvalidCertificate(
-                Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
-            )) if X509Certificate::from_der(end_entity)
-                .is_ok_and(|(_, parsed)| has_only_common_name(&parsed, server_name)) =>
-            {
-                Err(Outdated::CommonName.into())
-            }
-            verdict => verdict,
+                why @ (CertificateError::NotValidForName
+                | CertificateError::NotValidForNameContext { .. }),
+            )) => self.judge_other_host(end_entity, server_name, why),
+            outcome => outcome,
         }
     }
 
