@@ -100,7 +100,7 @@ impl InMemory {
 
         for record in draft.into_records() {
             let offset = i64::try_from(inner.log.len()).unwrap();
-            inner.shard.apply(offset, record.clone());
+            inner.shard.apply_record(offset, record.clone());
             for reader in &inner.readers {
                 reader.apply_records(0, vec![(offset, record.clone())], offset + 1, true);
             }

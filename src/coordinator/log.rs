@@ -178,7 +178,7 @@ impl StateLog {
                 self.report_skipped(offset, &error)
             });
             for (offset, record) in records {
-                shard.apply(offset, record);
+                shard.apply_record(offset, record);
             }
         }
 
@@ -249,7 +249,7 @@ impl StateLog {
             match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(records) {
-                        shard.apply(offset, record);
+                        shard.apply_record(offset, record);
                         self.position = offset.saturating_add(1);
                     }
                 }

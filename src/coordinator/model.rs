@@ -64,7 +64,7 @@ impl FollowedShard {
                 self.deleted.insert(Arc::clone(mirror));
             }
         }
-        self.shard.apply(offset, record);
+        self.shard.apply_record(offset, record);
     }
 
     /// Starts to read the log of a new topic.

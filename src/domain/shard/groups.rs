@@ -157,7 +157,7 @@ mod tests {
         let mut draft = Draft::new(shard);
         let outcome = act(&mut draft);
         for record in draft.into_records() {
-            shard.apply(0, record);
+            shard.apply_record(0, record);
         }
         outcome
     }

@@ -66,10 +66,12 @@ struct Stored {
 }
 
 impl Shard {
-    /// Applies the record at `offset` of the log.
-    pub fn apply(&mut self, offset: i64, record: impl Into<ShardRecord>) {
+    /// Applies the record at `offset` of the log, of whatever kind it is. The released
+    /// [`Self::apply`] takes exactly a [`StateRecord`].
+    #[doc(hidden)]
+    pub fn apply_record(&mut self, offset: i64, record: impl Into<ShardRecord>) {
         match record.into() {
-            ShardRecord::State(record) => self.apply_state(offset, record),
+            ShardRecord::State(record) => self.apply(offset, record),
             ShardRecord::Note(key, Some(note)) => drop(self.notes.insert(key, note)),
             ShardRecord::Note(key, None) => drop(self.notes.remove(&key)),
             ShardRecord::Commands(key, Some(commands)) => drop(self.commands.insert(key, commands)),
@@ -77,10 +79,12 @@ impl Shard {
         }
     }
 
+    /// Applies the state record at `offset` of the log.
+    ///
     /// A record with an older state epoch than the known value changes nothing. But the known value
     /// must then be written again ([`Shard::overtaken`]), because compaction keeps the last record,
     /// not the newest state.
-    fn apply_state(&mut self, offset: i64, record: StateRecord) {
+    pub fn apply(&mut self, offset: i64, record: StateRecord) {
         let Some(value) = record.value else {
             self.values.remove(&record.key);
             self.overtaken.remove(&record.key);

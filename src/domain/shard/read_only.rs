@@ -72,7 +72,7 @@ mod tests {
         let records = draft.into_records();
         let mut shard = Shard::default();
         for (offset, record) in (0..).zip(records) {
-            shard.apply(offset, record);
+            shard.apply_record(offset, record);
         }
         let mut draft = Draft::new(&shard);
         assert_eq!(draft.delete_mirror(&mirror, true), not_empty);

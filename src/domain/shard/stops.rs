@@ -158,7 +158,7 @@ mod tests {
         assert!(!draft.has_stopped_topic(&m, |name| name != "t"));
         assert!(!draft.has_stopped_topic(&"other".into(), |_| true));
         for (offset, record) in (0..).zip(draft.into_records()) {
-            shard.apply(offset, record);
+            shard.apply_record(offset, record);
         }
         let mut draft = Draft::new(&shard);
         assert!(draft.has_stopped_topic(&m, |_| true));

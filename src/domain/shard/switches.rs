@@ -200,7 +200,7 @@ mod tests {
             let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins);
             assert_eq!(begun.unwrap().id, i32::from(begins));
             for (offset, record) in (0..).zip(draft.into_records()) {
-                shard.apply(offset, record);
+                shard.apply_record(offset, record);
             }
         }
         let value = Draft::new(&shard).switch(&m).unwrap().clone();

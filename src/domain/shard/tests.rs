@@ -34,7 +34,7 @@ fn to(state: PartitionState) -> PartitionWrite {
 /// Applies a draft's records as if they had been appended at the end of a log.
 fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecord>) {
     for record in records {
-        shard.apply(i64::try_from(log.len()).unwrap(), record.clone());
+        shard.apply_record(i64::try_from(log.len()).unwrap(), record.clone());
         log.push(record);
     }
 }
@@ -188,7 +188,7 @@ fn requests_of_operators_follow_the_table() {
             },
             value: Some(StateValue::Topic(value)),
         };
-        shard.apply(7, record);
+        shard.apply_record(7, record);
         let mut draft = Draft::new(&shard);
         let response = draft.change_topic(&mirror, &topic, change, Some(8));
         let found = draft.topic(&mirror, &topic).unwrap().desired;
@@ -351,9 +351,9 @@ fn an_older_record_behind_a_newer_one_is_written_over() {
             ..PartitionValue::default()
         })),
     };
-    shard.apply(0, record(5));
+    shard.apply_record(0, record(5));
     assert_eq!(shard.overtaken(), []);
-    shard.apply(1, record(4));
+    shard.apply_record(1, record(4));
     assert_eq!(shard.overtaken(), [record(5)]);
     let mut draft = Draft::new(&shard);
     draft.rewrite(shard.overtaken());
@@ -390,7 +390,7 @@ fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
     let shard = |records: &[StateRecord]| {
         let mut shard = Shard::default();
         for (offset, record) in (0..).zip(records) {
-            shard.apply(offset, record.clone());
+            shard.apply_record(offset, record.clone());
         }
         shard
     };
@@ -625,7 +625,7 @@ proptest! {
             let replay = |log: &[StateRecord]| {
                 let mut shard = Shard::default();
                 for (offset, record) in log.iter().enumerate() {
-                    shard.apply(i64::try_from(offset).unwrap(), record.clone());
+                    shard.apply_record(i64::try_from(offset).unwrap(), record.clone());
                 }
                 shard
             };

@@ -110,7 +110,7 @@ impl Stored {
             ShardRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
             ShardRecord::Note(NoteKind::Chosen.of(&MIRROR, &TOPIC), chosen),
         ] {
-            shard.apply(0, record);
+            shard.apply_record(0, record);
         }
         shard
     }

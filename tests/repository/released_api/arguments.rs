@@ -40,5 +40,5 @@ fn the_type_of_an_argument_is_inferred(
     record: impl Into<StateRecord>,
 ) {
     reading.block("corrupt", "damaged".into());
-    shard.apply(0, Into::<StateRecord>::into(record));
+    shard.apply(0, record.into());
 }
