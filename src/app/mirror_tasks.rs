@@ -66,7 +66,7 @@ pub(super) struct MirrorBuilder<'a> {
     pub(super) earlier_filters: Vec<TopicFilter>,
     pub(super) memory_share: Arc<AtomicUsize>,
     /// Cancelled when source and destination are known to be different clusters.
-    pub(super) compared: CancellationToken,
+    pub(super) clusters_differ: CancellationToken,
     /// The takeover of the first mirror of the process, whose lock all later ones share.
     pub(super) first_takeover: &'a mut Option<Takeover>,
 }
@@ -77,7 +77,7 @@ pub(super) struct MirrorTasks {
     preparing: BoxFuture<'static, Result<(), TopicsError>>,
     copying: BoxFuture<'static, ()>,
     jobs: Vec<BoxFuture<'static, ()>>,
-    compared: CancellationToken,
+    clusters_differ: CancellationToken,
 }
 
 impl MirrorBuilder<'_> {
@@ -131,7 +131,7 @@ impl MirrorBuilder<'_> {
             preparing,
             copying,
             jobs,
-            compared: self.compared,
+            clusters_differ: self.clusters_differ,
         };
         Ok((view, tasks))
     }
@@ -390,7 +390,7 @@ impl MirrorBuilder<'_> {
             prefix_limit: mirror.fill.longest_prefix(),
             state_topic: self.config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),
-            compared: self.compared.clone(),
+            compared: self.clusters_differ.clone(),
             last_round: mirror.groups.sync.then_some(last_round),
             read_only,
             takeover,
@@ -461,7 +461,7 @@ impl MirrorTasks {
         context.destination.close().await;
         if outcome.is_ok() {
             // The state topic must not wait for a mirror that has ended.
-            self.compared.cancel();
+            self.clusters_differ.cancel();
         }
         outcome
     }

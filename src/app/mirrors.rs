@@ -278,7 +278,7 @@ impl Mirrors {
             process: &self.process,
             earlier_filters: self.earlier.get(&mirror.name).cloned().unwrap_or_default(),
             memory_share: Arc::clone(&self.memory_share),
-            compared: clusters_differ,
+            clusters_differ,
             first_takeover: &mut self.takeover,
         };
         let (view, tasks) = builder.build()?;
