@@ -7,7 +7,7 @@ pub use crate::legacy::cli::preflight::CheckArgs;
 
 pub mod check {
     pub use truemirror_preflight::check::{
-        CheckReport, Findings, GrantFlags, Grants, Row, Verdict,
+        Findings, GrantFlags, Grants, Table as CheckReport, TableRow as Row, Verdict,
     };
 
     pub use crate::legacy::cli::preflight::{check, check_with, grants};

@@ -217,7 +217,7 @@ impl Previews {
         let takeover = takeover.map(|takeover| takeover.of(clusters.destination.cluster.clone()));
         match subject.preview(takeover.as_ref()).await? {
             Preview::Removes(removal) => Ok(Some(removal)),
-            Preview::Continues(_) | Preview::Fails(_) => Ok(None),
+            Preview::Continues(_) | Preview::Differs(_) | Preview::Fails(_) => Ok(None),
         }
     }
 }

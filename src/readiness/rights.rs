@@ -309,11 +309,16 @@ fn not_compared(reason: &str, remedy: String) -> Finding {
 }
 
 fn hidden_acls(facts: &ClusterFacts<'_>, error: &str) -> Finding {
-    let grant = facts.cluster.tools().grant(&["Describe"], &["--cluster"]);
-    not_compared(
+    let tools = facts.cluster.tools();
+    let grant = tools.grant(&["Describe"], &["--cluster"]);
+    let finding = not_compared(
         &format!("{} does not show its ACLs: {error}", facts.name),
         format!("compare them yourself, or {grant}"),
-    )
+    );
+    Finding {
+        grantee: tools.grantee(),
+        ..finding
+    }
 }
 
 /// The ACLs of a cluster that deny Write only until a stop. `own_states` is the state topic of that

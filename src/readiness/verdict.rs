@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::reasons::Code;
+use truemirror_kafka::cluster::tools::Grantee;
 
 /// What a finding means for a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,6 +40,10 @@ pub struct Finding {
     pub topics: Vec<String>,
     pub text: String,
     pub remedy: String,
+    /// Set if the remedy grants a right to truemirror itself. Only `check` needs it, which makes
+    /// its own findings.
+    #[serde(skip)]
+    pub grantee: Option<Grantee>,
 }
 
 impl Finding {
@@ -54,6 +59,7 @@ impl Finding {
             topics: Vec::new(),
             text: text.into(),
             remedy: remedy.into(),
+            grantee: None,
         }
     }
 

@@ -17,7 +17,10 @@ use super::subject::{Subject, Unknown};
 pub enum Preview {
     /// The copy goes on. The message can have a warning.
     Continues(String),
-    /// A partition becomes FAILED with this reason, and no record is removed.
+    /// The copy differs, and the policy is `fail`: a partition becomes FAILED with this reason, and
+    /// no record is removed.
+    Differs(String),
+    /// A partition becomes FAILED with this reason under every policy, and no record is removed.
     Fails(String),
     Removes(Removal),
 }
@@ -52,7 +55,7 @@ impl Decision {
             Verdict::Fails(message) => Preview::Fails(message),
             Verdict::Unknown(message) => return Err(Unknown(message)),
             Verdict::Differs(reason) => match policy {
-                OnDivergence::Fail => Preview::Fails(format!("{reason}; {}", policy.remedy())),
+                OnDivergence::Fail => Preview::Differs(format!("{reason}; {}", policy.remedy())),
                 OnDivergence::Recreate => return Ok(Self::Recreate { reason }),
                 OnDivergence::Truncate => return Ok(Self::Truncate { reason }),
             },

@@ -28,6 +28,14 @@ pub struct Tools {
     principal: Option<String>,
 }
 
+/// Who gets the right that a command grants: one principal at one cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Grantee {
+    server: String,
+    /// `None` if only the brokers know it.
+    principal: Option<String>,
+}
+
 impl Cluster {
     /// The commands for this cluster and our principal.
     #[doc(hidden)]
@@ -88,6 +96,14 @@ impl Tools {
     /// Our principal, unless brokers map names; `None` if only they know it.
     pub fn own_principal(&self) -> Option<String> {
         self.principal.clone().or_else(|| self.login.principal())
+    }
+
+    /// Who gets the rights of [`Self::grant`]. `None` with IAM, where no command grants a right.
+    pub fn grantee(&self) -> Option<Grantee> {
+        (!self.has_iam()).then(|| Grantee {
+            server: self.server.clone(),
+            principal: self.own_principal(),
+        })
     }
 
     /// True if an IAM policy grants our rights.

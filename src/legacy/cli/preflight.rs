@@ -1,7 +1,7 @@
 //! `check` and `plan` with their released arguments.
 
 use clap::Args;
-use truemirror_preflight::check::{CheckReport, Findings, GrantFlags, GrantOptions, Grants, Sites};
+use truemirror_preflight::check::{Findings, GrantFlags, GrantOptions, Grants, Sites, Table};
 use truemirror_preflight::mirrors::UnknownMirror;
 use truemirror_preflight::plan::Plan;
 use truemirror_terminal::arguments::ConfigArgs;
@@ -34,7 +34,7 @@ pub struct PlanArgs {
 }
 
 /// `check_with` without flags and scripts.
-pub async fn check(config: &Config) -> CheckReport {
+pub async fn check(config: &Config) -> Table {
     check_with(config, &GrantFlags::default()).await.report
 }
 

@@ -6,7 +6,7 @@ use truemirror_domain::side::Side;
 
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;
-use crate::survey::{Connected, Pair, SurveyError};
+use crate::survey::{Connected, Pair, Remedy, SurveyError};
 
 /// ACLs or quotas.
 struct Kind {
@@ -112,7 +112,7 @@ impl Kind {
                         "{side}: {right} on the cluster is missing, truemirror cannot {}",
                         self.change
                     );
-                    let remedy = connected.tools.grant(&[right], &["--cluster"]);
+                    let remedy = Remedy::grant(&connected.tools, &[right], &["--cluster"]);
                     return report.fail(check, label, found, remedy);
                 }
                 Ok(_) => {}

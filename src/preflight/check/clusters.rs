@@ -2,6 +2,7 @@
 //! not check topics.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -29,12 +30,14 @@ use truemirror_wire::api::producers::DescribeProducersRequest;
 use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::schema::Request;
 
+use super::cause::{Cause, Observation};
 use super::report::{CheckReport, some};
 use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
 
 /// An API that truemirror uses.
 struct Need {
+    api_key: i16,
     version: fn(&Connection) -> Result<i16, UnsupportedVersion>,
     /// The effect if a broker lacks the API; `None` if truemirror cannot work without it.
     without: Option<&'static str>,
@@ -42,6 +45,7 @@ struct Need {
 
 const fn need<R: Request>() -> Need {
     Need {
+        api_key: R::API_KEY,
         version: Connection::version_of::<R>,
         without: None,
     }
@@ -112,9 +116,19 @@ pub(super) async fn connect(
             Ok(_) => report.ok(&check, label, server.to_string()),
             // One reachable bootstrap server is enough.
             Err(error) if is_any_reachable => {
-                report.warn(&check, label, found_at(server, error), remedy(error));
+                report.warn(
+                    &check,
+                    label,
+                    unreachable_server(server, error),
+                    remedy(error),
+                );
             }
-            Err(error) => report.fail(&check, label, found_at(server, error), remedy(error)),
+            Err(error) => report.fail(
+                &check,
+                label,
+                unreachable_server(server, error),
+                remedy(error),
+            ),
         }
     }
     if !is_any_reachable {
@@ -146,23 +160,26 @@ pub(super) async fn connect(
         report.fail(
             &check,
             label,
-            found,
+            Cause::OtherCluster.observed(found),
             "name only servers of one cluster in bootstrap_servers",
         );
     }
 
-    every_broker(&connected, &check, label, report);
-    versions(&connected, label, report);
+    check_brokers(&connected, &check, label, report);
+    check_versions(&connected, label, report);
     Some(connected)
 }
 
-fn found_at(server: &Address, error: &ConnectError) -> String {
-    let message = chain(error).to_string();
-    if message.starts_with(&server.to_string()) {
-        message
-    } else {
-        format!("{server}: {message}")
-    }
+/// Why `server` cannot be reached. The text begins with its address.
+fn unreachable_server(server: &Address, error: &ConnectError) -> Observation {
+    let text = match error {
+        // The messages of these errors begin with the address.
+        ConnectError::Setup { .. }
+        | ConnectError::NoHandshake { .. }
+        | ConnectError::AnotherCluster { .. } => chain(error).to_string(),
+        _ => format!("{server}: {}", chain(error)),
+    };
+    Cause::Unreachable(discriminant(error)).observed(text)
 }
 
 /// Connects to one address and returns the cluster id, if the broker gives it.
@@ -224,17 +241,18 @@ fn remedy(error: &ConnectError) -> &'static str {
     }
 }
 
-fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
+fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
     let brokers = connected.metadata.brokers.iter();
     let brokers = brokers.map(|(id, node)| (id, format!("{id} at {}", node.address)));
     let names: BTreeMap<_, _> = brokers.collect();
 
     for (id, error) in &connected.silent {
         let name = names.get(id).map_or("", |name| name);
+        let found = format!("broker {name}: {}", chain(error));
         report.fail(
             check,
             label,
-            format!("broker {name}: {}", chain(error)),
+            Cause::Unreachable(discriminant(error)).observed(found),
             format!(
                 "this host must reach the address in advertised.listeners of broker {id}: {}",
                 remedy(error)
@@ -249,7 +267,7 @@ fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut Ch
     }
 }
 
-fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
+fn check_versions(connected: &Connected, label: &str, report: &mut CheckReport) {
     let side = connected.cluster.side();
     let needs = match side {
         Side::Source => SOURCE_NEEDS,
@@ -264,18 +282,20 @@ fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
                 continue;
             };
             let found = format!("broker {id}: {error}");
+            let cause = Cause::MissingApi(need.api_key);
             is_complete = false;
+
             match need.without {
                 None => report.fail(
                     &check,
                     label,
-                    found,
+                    cause.observed(found),
                     "the broker's Kafka version is too old or too new for this truemirror",
                 ),
                 Some(without) => report.warn(
                     &check,
                     label,
-                    format!("{found}: {without}"),
+                    cause.observed(format!("{found}: {without}")),
                     "nothing, or upgrade the broker",
                 ),
             }

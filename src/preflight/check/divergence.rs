@@ -11,8 +11,8 @@ use truemirror_removal::may_create;
 
 use super::permissions::{CREATE, Operation, READ, WRITE, allowed, missing};
 use super::report::{CheckReport, some};
-use crate::survey::Pair;
 use crate::survey::topics::MirrorTopics;
+use crate::survey::{Pair, Remedy};
 
 const WHAT: &str = "on_divergence";
 
@@ -52,9 +52,8 @@ async fn check_recreation(
         "Create is missing for {}: truemirror could not recreate a topic that differs",
         some(&lacking)
     );
-    let remedy = destination
-        .tools
-        .grant_each(&["Create"], "--topic", &lacking);
+    let tools = &destination.tools;
+    let remedy = Remedy::with_grant(tools, tools.grant_each(&["Create"], "--topic", &lacking));
     report.fail(WHAT, &pair.mirror.name, found, remedy);
 }
 
@@ -85,10 +84,8 @@ async fn check_rescue_topics(
         .iter()
         .flat_map(|prefix| ["--topic", prefix.as_str()]);
     let resources: Vec<&str> = topics.chain(PREFIXED).collect();
-    let remedy = pair
-        .destination
-        .tools
-        .grant(&["Create", "Write", "Read"], &resources);
+    let operations = ["Create", "Write", "Read"];
+    let remedy = Remedy::grant(&pair.destination.tools, &operations, &resources);
     report.warn(WHAT, &pair.mirror.name, found, remedy);
 }
 

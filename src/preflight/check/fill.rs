@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::cause::Cause;
 use super::report::CheckReport;
 use crate::survey::Pair;
 use crate::survey::cost::estimate;
@@ -32,7 +33,10 @@ pub(super) async fn check(
         };
         let found = format!("{}: {}", cost.topic, cost.found);
         match &cost.refusal {
-            Some(remedy) => report.fail(check, label, found, remedy),
+            Some(remedy) => {
+                let found = Cause::PrefixLimit.at_topic(&cost.topic, found);
+                report.fail(check, label, found, remedy);
+            }
             None => report.ok(check, label, found),
         }
     }

@@ -17,13 +17,13 @@ use truemirror_wire::consumer_protocol::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
+use super::DESTINATION;
 use super::permissions::{READ, lacks};
 use super::report::{CheckReport, some};
-use crate::survey::Connected;
+use crate::survey::{Connected, Remedy};
 
 const GROUP: &str = "group";
 const SESSION: &str = "group.session_timeout";
-const SIDE: &str = "destination";
 
 /// Describes the group at every broker: only its coordinator responds without an error.
 pub(super) async fn group(
@@ -34,16 +34,16 @@ pub(super) async fn group(
     let id: Arc<str> = group.id.as_str().into();
     let describe = |connection| describe_group(connection, &id, destination.timeout);
     let responses = destination.on_each_broker(describe).await;
-    let command = || destination.tools.grant(&["Read"], &["--group", &id]);
+    let grant = || Remedy::grant(&destination.tools, &["Read"], &["--group", &id]);
 
     let mut last_error = None;
     for (broker, response) in responses {
         match response {
-            Ok(described) => return check_described(&id, broker, &described, command(), report),
+            Ok(described) => return check_described(&id, broker, &described, grant(), report),
             Err(error) => match error.code() {
                 Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
                     let found = format!("{id}: {}", chain(&error));
-                    return report.fail(GROUP, SIDE, found, command());
+                    return report.fail(GROUP, DESTINATION, found, grant());
                 }
                 // This broker does not coordinate the group.
                 Some(code) if code.is_of_coordinator() => {}
@@ -55,13 +55,13 @@ pub(super) async fn group(
     match last_error {
         Some((broker, error)) => report.fail(
             GROUP,
-            SIDE,
+            DESTINATION,
             format!("{id}: broker {broker}: {}", chain(&error)),
             "look at the destination broker's log",
         ),
         None => report.ok(
             GROUP,
-            SIDE,
+            DESTINATION,
             format!("{id}: no broker coordinates the group yet"),
         ),
     }
@@ -72,12 +72,12 @@ fn check_described(
     id: &str,
     broker: BrokerId,
     group: &DescribedGroup,
-    command: String,
+    grant: Remedy,
     report: &mut CheckReport,
 ) {
     if lacks(group.authorized_operations, READ) {
         let found = format!("{id}: Read is missing, no process can join the group");
-        return report.fail(GROUP, SIDE, found, command);
+        return report.fail(GROUP, DESTINATION, found, grant);
     }
 
     let members = group.members.len();
@@ -90,12 +90,12 @@ fn check_described(
             group.protocol_type, group.protocol_data
         );
         let remedy = "set group.id to a group that only truemirror uses";
-        return report.fail(GROUP, SIDE, found, remedy);
+        return report.fail(GROUP, DESTINATION, found, remedy);
     }
 
     report.ok(
         GROUP,
-        SIDE,
+        DESTINATION,
         format!("{id}, coordinated by broker {broker}, members now: {members}"),
     );
     loopback(group, report);
@@ -124,7 +124,7 @@ fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
     );
     let remedy = "set listener.bind and listener.advertised of each process to an address that \
                   the other hosts reach, then restart it";
-    report.warn(CHECK, SIDE, found, remedy);
+    report.warn(CHECK, DESTINATION, found, remedy);
 }
 
 /// Name and address of a member that advertises a loopback address.
@@ -173,12 +173,12 @@ pub(super) fn session(
         let key = if is_too_short { MIN } else { MAX };
         report.fail(
             SESSION,
-            SIDE,
+            DESTINATION,
             range,
             format!("change group.session_timeout, or {key} on all brokers"),
         );
     } else {
-        report.ok(SESSION, SIDE, range);
+        report.ok(SESSION, DESTINATION, range);
     }
 }
 
@@ -244,7 +244,7 @@ mod tests {
             (group("", 0, 1 << 8), Verdict::Fail),
         ] {
             let mut report = CheckReport::default();
-            check_described("g", BrokerId(1), &group, "grant".to_owned(), &mut report);
+            check_described("g", BrokerId(1), &group, "grant".into(), &mut report);
             assert_eq!(report.rows[0].result, wanted, "{group:?}");
         }
     }

@@ -15,10 +15,11 @@ use truemirror_kafka::consumer_groups::configs::{
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_wire::error_code::ErrorCode;
 
+use super::cause::Cause;
 use super::grants::{Kind, Rights, Scope};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
-use crate::survey::{Connected, Pair};
+use crate::survey::{Connected, Pair, Remedy};
 
 const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";
@@ -64,12 +65,15 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
                 }
             }
             // Usually temporary: a coordinator moves or loads.
-            Err(error) => report.warn(
-                CHECK,
-                &pair.mirror.name,
-                format!("source broker {broker}: {}", chain(&error)),
-                "check again; if the error remains, look at the source broker's log",
-            ),
+            Err(error) => {
+                let found = format!("source broker {broker}: {}", chain(&error));
+                report.warn(
+                    CHECK,
+                    &pair.mirror.name,
+                    Cause::GroupRequestFailed.observed(found),
+                    "check again; if the error remains, look at the source broker's log",
+                );
+            }
         }
     }
     groups.into_iter().collect()
@@ -98,7 +102,8 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
             connected.cluster.side(),
             some(groups)
         );
-        let remedy = connected.tools.grant_each(operations, "--group", groups);
+        let command = connected.tools.grant_each(operations, "--group", groups);
+        let remedy = Remedy::with_grant(&connected.tools, command);
         report.warn(CONFIGS, label, found, remedy);
     };
 
@@ -177,11 +182,12 @@ async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckR
 
     let mut rights = Rights::default();
     rights.add(Kind::Group, &scopes, &[DESCRIBE]);
+    let commands = rights.commands(&source.tools);
     report.warn(
         CHECK,
         label,
         "no group matches; truemirror sees only groups for which it has Describe",
-        rights.commands(&source.tools).join("; "),
+        Remedy::with_grant(&source.tools, commands.join("; ")),
     );
 }
 
@@ -221,6 +227,7 @@ async fn check_commit_right(
             Ok(response) => response,
             Err(error) => {
                 let found = format!("destination broker {broker}: {}", chain(&error));
+                let found = Cause::GroupRequestFailed.observed(found);
                 report.fail(CHECK, label, found, "look at the destination broker's log");
                 continue;
             }
@@ -245,6 +252,7 @@ async fn check_commit_right(
     }
 
     let lacking: Vec<Arc<str>> = lacking.into_iter().collect();
+    let command = destination.tools.grant_each(&["Read"], "--group", &lacking);
     report.fail(
         CHECK,
         label,
@@ -252,6 +260,6 @@ async fn check_commit_right(
             "Read is missing for {}: truemirror cannot sync their offsets",
             some(&lacking)
         ),
-        destination.tools.grant_each(&["Read"], "--group", &lacking),
+        Remedy::with_grant(&destination.tools, command),
     );
 }

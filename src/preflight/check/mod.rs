@@ -2,6 +2,7 @@
 //! change a cluster, nor need the daemon.
 
 mod acls_and_quotas;
+mod cause;
 mod clusters;
 mod divergence;
 mod fill;
@@ -18,6 +19,7 @@ mod readiness;
 mod report;
 mod short;
 mod state;
+mod table;
 mod takeover;
 mod topics;
 mod transactions;
@@ -33,13 +35,23 @@ use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
+use self::cause::{Cause, Observation};
 use self::clusters::connect;
 pub use self::grants::{GrantFlags, GrantOptions, Grants, UnknownSide, grants};
-pub use self::report::{CheckReport, Findings, Row, Verdict};
+use self::report::CheckReport;
+pub use self::report::Verdict;
+pub use self::table::{Findings, Table, TableRow};
 use super::mirrors::Endpoint;
+use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, Pair};
+use super::survey::{self, Connected, Pair, Remedy};
+
+/// The label of the rows about a destination without a name.
+const DESTINATION: &str = "destination";
+
+/// The remedy of a row whose finding already names it.
+const SEE_FOUND: &str = "follow the text under found";
 
 /// The configuration of this site, and with the file of a pair that of the other site.
 pub struct Sites {
@@ -75,10 +87,10 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
         reached.extend(Box::pin(check_clusters(other, Site::Other, &mut report)).await);
     }
 
-    let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
+    let has_findings = report.has(Verdict::Warn) || report.has(Verdict::Fail);
     let options = GrantOptions::new(flags, sites.other.as_ref());
     let scripts = grants::lacking(config, &options, &reached, has_findings).await;
-    if sites.other.is_some() && !scripts.is_empty() && !report.failed() {
+    if sites.other.is_some() && !scripts.is_empty() && !report.has(Verdict::Fail) {
         report.warn(
             "rights",
             "all",
@@ -90,15 +102,7 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     for (_, connected) in &reached {
         connected.cluster.close().await;
     }
-    let topics = reached
-        .iter()
-        .flat_map(|(_, connected)| connected.metadata.topics.keys().cloned())
-        .collect();
-    Findings {
-        report,
-        scripts,
-        topics,
-    }
+    Findings::new(report, scripts)
 }
 
 /// The site whose configuration is checked. Only a host of the site itself reaches its controllers.
@@ -115,11 +119,18 @@ async fn check_clusters<'c>(
     whole_report: &mut CheckReport,
 ) -> Vec<(Endpoint<'c>, Connected)> {
     let mut report = CheckReport::default();
-    let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
+    let destination = connect(Endpoint::destination(config), DESTINATION, &mut report).await;
     let states = match &destination {
         Some(destination) => check_destination(config, site, destination, &mut report).await,
         None => ReadModel::default(),
     };
+
+    // Up to here, all rows are about the destination.
+    if let Some(name) = &config.destination.name {
+        for row in &mut report.rows {
+            row.label.clone_from(name);
+        }
+    }
 
     // If two mirrors begin with the same topic, the first name gets it. So the mirrors are checked
     // in the order of their names, while their rows keep the order of the file.
@@ -131,10 +142,12 @@ async fn check_clusters<'c>(
     let mut partitions = Vec::new();
     for (place, mirror) in mirrors {
         let mut report = CheckReport::default();
-        let there = destination
+        let destination = destination
             .as_ref()
             .map(|destination| (destination, &states));
-        if let Some(checked) = check_mirror(config, mirror, there, &mut taken, &mut report).await {
+        if let Some(checked) =
+            check_mirror(config, mirror, destination, &mut taken, &mut report).await
+        {
             partitions.push(checked.partitions);
             reached.push((Endpoint::source(config, mirror), checked.source));
         }
@@ -144,13 +157,6 @@ async fn check_clusters<'c>(
     memory::check(config, &partitions, &mut report);
 
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
-    if let Some(name) = &config.destination.name {
-        for row in &mut report.rows {
-            if row.side == "destination" {
-                row.side.clone_from(name);
-            }
-        }
-    }
     whole_report.rows.append(&mut report.rows);
     reached
 }
@@ -188,19 +194,19 @@ struct CheckedMirror {
 async fn check_mirror(
     config: &Config,
     mirror: &Mirror,
-    there: Option<(&Connected, &ReadModel)>,
+    destination_with_states: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) -> Option<CheckedMirror> {
     let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
-    let destination = there.map(|(destination, _)| destination);
+    let destination = destination_with_states.map(|(destination, _)| destination);
     check_cluster_id(mirror, &source, destination, report);
     if let Some(need) = survey::distance::measure(config, mirror, &source).await {
         report.warn("distance", &mirror.name, need.found, need.remedy);
     }
 
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
-    if let Some((destination, states)) = there {
+    if let Some((destination, states)) = destination_with_states {
         let upstream = survey::state::of_source(&config.state, &source).await;
         let pair = Pair {
             config,
@@ -214,7 +220,7 @@ async fn check_mirror(
         check_copy(&pair, taken, report).await;
     }
 
-    let partitions = memory::partitions(&selector, &source);
+    let partitions = memory::selected_partitions(&selector, &source);
     Some(CheckedMirror { source, partitions })
 }
 
@@ -229,9 +235,10 @@ async fn check_copy(
     let planned = plan_topics(pair, pairing.as_deref(), taken).await;
 
     topics::check(pair, &planned, report).await;
-    old_copies::check(pair.config, pair, report);
+    old_copies::check(pair, report);
     for row in plan::unselected::rows(pair) {
         let found = format!("{}: {}", row.name, row.remark);
+        let found = Cause::Unselected.at_topic(&row.name, found);
         report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
     }
 
@@ -241,47 +248,53 @@ async fn check_copy(
     read_only::check(pair, report).await;
     write_fence::check(pair, &planned, report).await;
     divergence::check(pair, &planned, report).await;
-    Box::pin(readiness::check(pair.config, pair, pairing, report)).await;
+    Box::pin(readiness::check(pair, pairing, report)).await;
 
     // With the wrong source, the mirror copies nothing, so its logs need no look.
     if plan::wrong_source_row(pair).is_none() {
         let existing = plan::existing::plan(pair, &planned).await;
-        existing_topics(existing.rows, report);
+        existing_topics(&existing, report);
         transactions::check(pair, &survey::topics::to_be_copied(&planned), report).await;
         fill::check(pair, &planned, &existing.restarts.deleted, report).await;
     }
 }
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.
-fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
-    for row in rows {
+fn existing_topics(existing: &Existing, report: &mut CheckReport) {
+    for row in &existing.rows {
         let what = row.what;
         let mirror = &row.mirror;
-        let found = format!("{}: {}", row.name, row.remark);
+        let text = format!("{}: {}", row.name, row.remark);
+        let outcome = existing.outcomes.get(&*row.name);
+        let found = |text| Observation {
+            text,
+            cause: outcome.cloned().map(Cause::Existing),
+            topic: Some(row.name.as_str().into()),
+        };
+
         match row.action {
             Action::Recreate => report.warn(
                 what,
                 mirror,
-                format!("{found}; run will delete the topic and copy it again"),
+                found(format!(
+                    "{text}; run will delete the topic and copy it again"
+                )),
                 "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the \
                  topic",
             ),
             Action::Truncate => report.warn(
                 what,
                 mirror,
-                found,
+                found(text),
                 "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the \
                  topic",
             ),
-            Action::Refused => report.fail(what, mirror, found, SEE_FOUND),
-            Action::Unknown => report.warn(what, mirror, found, "run truemirror plan"),
-            _ => report.ok(what, mirror, found),
+            Action::Refused => report.fail(what, mirror, found(text), SEE_FOUND),
+            Action::Unknown => report.warn(what, mirror, found(text), "run truemirror plan"),
+            _ => report.ok(what, mirror, text),
         }
     }
 }
-
-/// The remedy of a row whose finding already names it.
-const SEE_FOUND: &str = "follow the text under found";
 
 /// Checks that the source is the configured cluster, and not the destination.
 fn check_cluster_id(
@@ -339,20 +352,60 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
                 .get(CHECK)
                 .and_then(|entry| entry.value.clone())
                 .unwrap_or_else(|| "86400000".into());
-            report.ok(CHECK, "destination", value.to_string());
+            report.ok(CHECK, DESTINATION, value.to_string());
             group::session(&config.group, *broker, &configs, report);
         }
-        Err(error) => report.warn(
-            CHECK,
-            "destination",
-            chain(&error).to_string(),
-            format!(
-                "{}; without this right truemirror assumes Kafka's default of one day, and check \
-                 cannot test group.session_timeout",
-                destination
-                    .tools
-                    .grant(&["DescribeConfigs"], &["--cluster"])
-            ),
-        ),
+        Err(error) => {
+            let tools = &destination.tools;
+            let command = tools.grant(&["DescribeConfigs"], &["--cluster"]);
+            let remedy = format!(
+                "{command}; without this right truemirror assumes Kafka's default of one day, and \
+                 check cannot test group.session_timeout"
+            );
+            let found = chain(&error).to_string();
+            report.warn(CHECK, DESTINATION, found, Remedy::with_grant(tools, remedy));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_mirror_named_destination_keeps_its_label() {
+        // Both clusters are servers that close each connection at once.
+        let source = closing_server().await;
+        let destination = closing_server().await;
+        let text = format!(
+            r#"
+[destination]
+name = "backup"
+bootstrap_servers = "{destination}"
+
+[[mirror]]
+name = "destination"
+source.bootstrap_servers = "{source}"
+topics.include = ["t"]
+"#
+        );
+        let sites = Sites {
+            own: Config::parse("f", &text, None).unwrap(),
+            other: None,
+        };
+        let rows = check(&sites, &GrantFlags::default()).await.report.rows;
+
+        let label_of = |check: &str| &rows.iter().find(|row| row.check == check).unwrap().side;
+        assert_eq!(label_of("destination bootstrap server"), "backup");
+        assert_eq!(label_of("source bootstrap server"), "destination");
+    }
+
+    async fn closing_server() -> std::net::SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        address
     }
 }

@@ -3,20 +3,20 @@
 
 use std::sync::Arc;
 
-use truemirror_config::Config;
 use truemirror_domain::side::BySide;
 
 use super::report::{CheckReport, some};
 use crate::survey::Pair;
 
-pub(super) fn check(config: &Config, pair: &Pair<'_>, report: &mut CheckReport) {
+pub(super) fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     if pair.mirror.pair.is_none() {
         return;
     }
+
     let BySide {
         source,
         destination,
-    } = config.cluster_names(pair.mirror);
+    } = pair.config.cluster_names(pair.mirror);
     let prefix = format!("{destination}.");
 
     let at_destination = &pair.destination.metadata.topics;

@@ -13,7 +13,7 @@ use truemirror_kafka::cluster::tools::quoted;
 
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::survey::Pair;
+use crate::survey::{Pair, Remedy};
 
 const CHECK: &str = "read_only";
 
@@ -49,7 +49,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
             CHECK,
             &mirror.name,
             "Alter on the destination cluster is missing: truemirror cannot create or remove ACLs",
-            destination.tools.grant(&["Alter"], &["--cluster"]),
+            Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
         ),
         Ok(_) => {}
         Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),

@@ -7,24 +7,24 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use truemirror_config::Config;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
 
+use super::cause::Cause;
 use super::report::{CheckReport, Verdict};
-use crate::survey::Pair;
+use crate::survey::{Pair, Remedy};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(
-    config: &Config,
     pair: &Pair<'_>,
     pairing: Option<Arc<Pairing>>,
     report: &mut CheckReport,
 ) {
+    let config = pair.config;
     let mirror = pair.mirror;
     let is_one_file = config.other_site.is_some();
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
@@ -65,13 +65,11 @@ pub(super) async fn check(
                 Some(Verdict::Warn | Verdict::Ok) => CheckReport::warn,
                 None => continue,
             };
-            add_row(
-                report,
-                "readiness",
-                &verdict.mirror,
-                finding.text,
-                finding.remedy,
-            );
+            let remedy = Remedy {
+                text: finding.remedy,
+                grantee: finding.grantee,
+            };
+            add_row(report, "readiness", &verdict.mirror, finding.text, remedy);
         }
 
         let processes = verdict.processes.unwrap_or_default();
@@ -121,10 +119,11 @@ async fn check_listeners(mirror: &str, processes: &[Process], report: &mut Check
 
     for (Process { id, listener, .. }, is_reached) in processes.iter().zip(reached) {
         if !is_reached {
+            let found = format!("this host cannot reach process {id} at {listener}");
             report.warn(
                 "listener",
                 mirror,
-                format!("this host cannot reach process {id} at {listener}"),
+                Cause::UnreachableListener.observed(found),
                 "open this port between all hosts of truemirror",
             );
         }

@@ -1,15 +1,15 @@
-//! The report of `check` as a table. Must not send requests.
+//! Collects the rows of `check`. Must not send requests, nor print.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
 use truemirror_domain::side::Side;
-use truemirror_terminal::output::{abridged, framed_table};
+use truemirror_kafka::cluster::tools::Grantee;
+use truemirror_terminal::output::abridged;
 
-use super::grants::Script;
-use crate::survey::SurveyError;
+use super::cause::{Cause, Observation};
+use crate::survey::{Remedy, SurveyError};
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -33,69 +33,66 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One line of the report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Row {
+/// The result of one check, with the values by which the default output folds rows.
+#[derive(Clone, Debug)]
+pub(super) struct Row {
     /// Name of the check.
-    pub check: String,
-    /// `destination`, the name of a mirror, or `all`.
-    pub side: String,
-    /// The result.
-    pub result: Verdict,
-    /// The finding.
-    pub found: String,
+    pub(super) check: String,
+    /// The name of the destination or of a mirror, or a word such as `all`.
+    pub(super) label: String,
+    pub(super) result: Verdict,
+    pub(super) found: String,
+    /// `None` if the row is never folded with other rows.
+    pub(super) cause: Option<Cause>,
+    /// The topic that `found` is about.
+    pub(super) topic: Option<Arc<str>>,
     /// The remedy; empty if there is nothing to do.
-    pub what_to_do: String,
+    pub(super) what_to_do: String,
+    /// Who gets a right, if the remedy grants one.
+    pub(super) grantee: Option<Grantee>,
 }
 
-/// All checks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct CheckReport {
-    /// In the order of the checks.
-    pub rows: Vec<Row>,
+/// The rows that the checks have added, in their order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CheckReport {
+    pub(super) rows: Vec<Row>,
 }
 
 impl CheckReport {
-    pub(super) fn summary(&self) -> String {
-        let [ok, warn, fail] = [Verdict::Ok, Verdict::Warn, Verdict::Fail]
-            .map(|verdict| self.rows.iter().filter(|row| row.result == verdict).count());
-        format!("{ok} OK, {warn} WARN, {fail} FAIL")
+    pub(super) fn has(&self, result: Verdict) -> bool {
+        self.rows.iter().any(|row| row.result == result)
     }
 
-    /// True if a check failed.
-    pub fn failed(&self) -> bool {
-        self.rows.iter().any(|row| row.result == Verdict::Fail)
-    }
-
-    pub(super) fn ok(&mut self, check: &str, side: &str, found: impl Into<String>) {
-        self.push(check, side, Verdict::Ok, found.into(), String::new());
+    pub(super) fn ok(&mut self, check: &str, label: &str, found: impl Into<Observation>) {
+        self.push(check, label, Verdict::Ok, found.into(), Remedy::default());
     }
 
     pub(super) fn warn(
         &mut self,
         check: &str,
-        side: &str,
-        found: impl Into<String>,
-        what_to_do: impl Into<String>,
+        label: &str,
+        found: impl Into<Observation>,
+        remedy: impl Into<Remedy>,
     ) {
-        self.push(check, side, Verdict::Warn, found.into(), what_to_do.into());
+        self.push(check, label, Verdict::Warn, found.into(), remedy.into());
     }
 
     pub(super) fn fail(
         &mut self,
         check: &str,
-        side: &str,
-        found: impl Into<String>,
-        what_to_do: impl Into<String>,
+        label: &str,
+        found: impl Into<Observation>,
+        remedy: impl Into<Remedy>,
     ) {
-        self.push(check, side, Verdict::Fail, found.into(), what_to_do.into());
+        self.push(check, label, Verdict::Fail, found.into(), remedy.into());
     }
 
     /// Adds a FAIL row for a request that a cluster refused.
     pub(super) fn refused(&mut self, check: &str, label: &str, side: Side, error: SurveyError) {
-        let remedy = match error.remedy {
-            none if none.is_empty() => format!("look at the {side} broker's log"),
-            remedy => remedy,
+        let remedy = if error.remedy.is_empty() {
+            format!("look at the {side} broker's log").into()
+        } else {
+            error.remedy
         };
         self.fail(check, label, format!("{side}: {}", error.found), remedy);
     }
@@ -103,69 +100,21 @@ impl CheckReport {
     fn push(
         &mut self,
         check: &str,
-        side: &str,
+        label: &str,
         result: Verdict,
-        found: String,
-        what_to_do: String,
+        found: Observation,
+        remedy: Remedy,
     ) {
         self.rows.push(Row {
             check: check.to_owned(),
-            side: side.to_owned(),
+            label: label.to_owned(),
             result,
-            found,
-            what_to_do,
+            found: found.text,
+            cause: found.cause,
+            topic: found.topic,
+            what_to_do: remedy.text,
+            grantee: remedy.grantee,
         });
-    }
-}
-
-impl fmt::Display for CheckReport {
-    /// A table as wide as the terminal, and a summary.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = framed_table(&["check", "mirror/side", "result", "found", "what to do"]);
-        for row in &self.rows {
-            table.add_row([
-                &row.check,
-                &row.side,
-                &row.result.to_string(),
-                &row.found,
-                &row.what_to_do,
-            ]);
-        }
-        write!(f, "{table}\n{}", self.summary())
-    }
-}
-
-/// The report, and the scripts that grant missing rights.
-#[derive(Clone, Debug, Serialize)]
-pub struct Findings {
-    /// The table.
-    #[serde(flatten)]
-    pub report: CheckReport,
-    #[serde(rename = "grants")]
-    pub(super) scripts: Vec<Script>,
-    /// The topics of all clusters.
-    #[serde(skip)]
-    pub(super) topics: BTreeSet<Arc<str>>,
-}
-
-impl fmt::Display for Findings {
-    /// The scripts stand below the table, because a table breaks their lines.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.report, self.scripts_text())
-    }
-}
-
-impl Findings {
-    pub(super) fn scripts_text(&self) -> String {
-        const HINT: &str = "# --for drill,failback,switch adds the rights for drills, the way \
-                            back and a switch. --grants prints only the commands";
-        let parts = self.scripts.iter().map(ToString::to_string).chain(
-            self.scripts
-                .first()
-                .filter(|one| !one.is_complete)
-                .map(|_| HINT.to_owned()),
-        );
-        parts.fold(String::new(), |text, part| text + "\n\n" + &part)
     }
 }
 
@@ -177,27 +126,6 @@ pub(super) fn some<T: AsRef<str>>(names: &[T]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_fail_is_a_failed_check_and_everything_is_in_the_table() {
-        let mut report = CheckReport::default();
-        report.ok("versions", "destination", "good");
-        report.warn("topics", "m", "compacted", "exclude it");
-        assert!(!report.failed());
-        report.fail("brokers", "m", "refused", "start it");
-        assert!(report.failed());
-        let text = report.to_string();
-        for part in [
-            "what to do",
-            "exclude it",
-            "refused",
-            "1 OK, 1 WARN, 1 FAIL",
-        ] {
-            assert!(text.contains(part), "{part} in {text}");
-        }
-        let json = serde_json::to_value(&report).unwrap();
-        assert_eq!(json["rows"][2]["result"], "FAIL");
-    }
 
     #[test]
     fn long_lists_are_cut() {

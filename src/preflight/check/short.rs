@@ -1,32 +1,33 @@
 //! The default output of `check`: no passed checks, and each cause once. Must not change a result.
-//!
-//! A finding can quote any message of a broker, so no code could name all causes. Two rows count as
-//! the same cause if they read alike apart from topics and numbers. That only folds lines of this
-//! output: the results and the exit code do not depend on it.
 
 use std::collections::BTreeSet;
 
-use truemirror_terminal::output::{counted, grouped};
+use truemirror_terminal::output::counted;
 
 use super::SEE_FOUND;
 use super::grants::Script;
-use super::report::{Findings, Row, Verdict, some};
+use super::report::{Row, Verdict, some};
+use super::table::Findings;
 
 impl Findings {
     #[doc(hidden)]
     pub fn short(&self) -> String {
-        let rows = self.report.rows.iter();
-        let mut problems: Vec<&Row> = rows.filter(|row| row.result != Verdict::Ok).collect();
+        let mut problems: Vec<&Row> = self
+            .rows
+            .iter()
+            .filter(|row| row.result != Verdict::Ok)
+            .collect();
         let mut text = String::new();
 
         for script in &self.scripts {
-            let is_granted = |row: &mut &Row| script.has_grant_in(&row.what_to_do);
+            let is_granted =
+                |row: &mut &Row| row.grantee.is_some() && row.grantee == script.grantee;
             let lacking_rights: Vec<_> = problems.extract_if(.., is_granted).collect();
             text.extend(missing_rights(script, &lacking_rights));
         }
 
-        for (first, others) in grouped(problems, |row| self.likeness(row)) {
-            text += &self.alike_rows(first, &others);
+        for entry in fold_by_cause(problems) {
+            text += &entry.text();
         }
 
         format!(
@@ -35,58 +36,66 @@ impl Findings {
             self.scripts_text()
         )
     }
+}
 
-    fn likeness<'r>(&self, row: &'r Row) -> Likeness<'r> {
-        let is_number = |word: &str| word.contains(|c: char| c.is_ascii_digit());
-        let is_general = |word: &&str| !self.topics.contains(*word) && !is_number(word);
+/// The rows of one cause.
+struct Entry<'r> {
+    first: &'r Row,
+    others: Vec<&'r Row>,
+}
 
-        Likeness {
-            check: &row.check,
-            side: &row.side,
-            fails: row.result == Verdict::Fail,
-            general_words: words(&row.found).filter(is_general).collect(),
-        }
+impl Entry<'_> {
+    fn has_cause_of(&self, row: &Row) -> bool {
+        let first = self.first;
+        row.cause.is_some()
+            && row.cause == first.cause
+            && row.check == first.check
+            && row.label == first.label
+            && row.result == first.result
     }
 
-    /// The first row in full, and the topics of the others.
-    fn alike_rows(&self, first: &Row, others: &[&Row]) -> String {
+    /// The first row in full, and the topic or else the finding of each other row.
+    fn text(&self) -> String {
         let Row {
             check,
-            side,
+            label,
             result,
             found,
             what_to_do,
-        } = first;
-        let mut text = format!("{result}  {check} ({side}): {found}\n");
+            ..
+        } = self.first;
+        let mut text = format!("{result}  {check} ({label}): {found}\n");
 
-        if !others.is_empty() {
-            let subjects: Vec<_> = others.iter().map(|row| self.subject(row)).collect();
-            text += &format!(
-                "      {} more of this kind: {}\n",
-                others.len(),
-                some(&subjects)
-            );
+        let subjects: Vec<&str> = self
+            .others
+            .iter()
+            .map(|row| row.topic.as_deref().unwrap_or(&row.found))
+            .collect();
+        if !subjects.is_empty() {
+            let count = subjects.len();
+            text += &format!("      {count} more of this kind: {}\n", some(&subjects));
         }
+
         if what_to_do != SEE_FOUND {
             text += &format!("      {what_to_do}\n");
         }
         text
     }
-
-    /// The first topic that a row names, or else its whole finding.
-    fn subject<'r>(&self, row: &'r Row) -> &'r str {
-        let topic = words(&row.found).find(|word| self.topics.contains(*word));
-        topic.unwrap_or(&row.found)
-    }
 }
 
-/// What the rows of one cause have in common.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Likeness<'r> {
-    check: &'r str,
-    side: &'r str,
-    fails: bool,
-    general_words: Vec<&'r str>,
+/// The entries, in the order of their first rows.
+fn fold_by_cause(rows: Vec<&Row>) -> Vec<Entry<'_>> {
+    let mut entries: Vec<Entry<'_>> = Vec::new();
+    for row in rows {
+        match entries.iter_mut().find(|entry| entry.has_cause_of(row)) {
+            Some(entry) => entry.others.push(row),
+            None => entries.push(Entry {
+                first: row,
+                others: Vec::new(),
+            }),
+        }
+    }
+    entries
 }
 
 /// One entry for all rows that `script` would mend. `None` without such rows.
@@ -103,14 +112,11 @@ fn missing_rights(script: &Script, rows: &[&Row]) -> Option<String> {
     ))
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split([' ', ':', ',', ';', '"', '\''])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::CheckReport;
+    use crate::check::cause::Cause;
+    use crate::check::report::CheckReport;
 
     #[test]
     fn a_cause_of_many_topics_stands_once() {
@@ -118,15 +124,11 @@ mod tests {
         let topics = ["a", "b", "c"];
         for name in topics {
             report.ok("topics", "m", name);
-            report.fail("topics", "m", format!("{name}: refused"), "repair");
+            let found = Cause::UnfitPartitions.at_topic(name, format!("{name}: refused"));
+            report.fail("topics", "m", found, "repair");
         }
         report.fail("topics", "m", "a: hidden", SEE_FOUND);
-        let text = Findings {
-            report,
-            scripts: Vec::new(),
-            topics: topics.map(Into::into).into(),
-        }
-        .short();
+        let text = Findings::new(report, Vec::new()).short();
         assert_eq!(
             Vec::from_iter(text.lines().map(str::trim)),
             [

@@ -7,18 +7,18 @@ use truemirror_config as config;
 use truemirror_coordinator::Unwritable;
 use truemirror_domain::error_chain::chain;
 
+use super::DESTINATION;
 use super::permissions::{
     ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
     takes_markers_with_alter,
 };
 use super::report::CheckReport;
-use crate::survey::Connected;
 use crate::survey::state::{creation, errors};
+use crate::survey::{Connected, Remedy};
 
 const TOPIC: &str = "state topic";
 const PERMISSIONS: &str = "state topic permissions";
 const MARKERS: &str = "right to write markers";
-const SIDE: &str = "destination";
 const SEE_LOG: &str = "look at the destination broker's log";
 
 /// The effect of a missing right to write control records.
@@ -40,14 +40,14 @@ pub(super) async fn topic(
         Ok(Some(cause)) => {
             return report.fail(
                 TOPIC,
-                SIDE,
+                DESTINATION,
                 cause.words(&name),
                 cause.remedy(&destination.cluster, &name),
             );
         }
         Err(error) => report.warn(
             TOPIC,
-            SIDE,
+            DESTINATION,
             format!("cannot check that {name} takes writes: {error}"),
             SEE_LOG,
         ),
@@ -62,7 +62,12 @@ pub(super) async fn topic(
                 "look at the topic with {}",
                 destination.tools.describe_topic(&name)
             );
-            return report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), remedy);
+            return report.fail(
+                TOPIC,
+                DESTINATION,
+                format!("{name}: {}", topic.error),
+                remedy,
+            );
         }
         // The first start of `run` creates the topic.
         None => match creation(state, destination).await {
@@ -71,9 +76,9 @@ pub(super) async fn topic(
                     "{name} would be created: {} partitions, replication factor {}",
                     new.partitions, new.replication_factor
                 );
-                report.ok(TOPIC, SIDE, found);
+                report.ok(TOPIC, DESTINATION, found);
             }
-            Err(error) => return report.fail(TOPIC, SIDE, error.found, error.remedy),
+            Err(error) => return report.fail(TOPIC, DESTINATION, error.found, error.remedy),
         },
     }
 
@@ -96,10 +101,10 @@ async fn existing(
             Some(policy) => format!("{name}, {partitions} partitions, cleanup.policy={policy}"),
             None => format!("{name}, {partitions} partitions"),
         };
-        report.ok(TOPIC, SIDE, found);
+        report.ok(TOPIC, DESTINATION, found);
     }
     for error in errors {
-        report.fail(TOPIC, SIDE, error.found, error.remedy);
+        report.fail(TOPIC, DESTINATION, error.found, error.remedy);
     }
 }
 
@@ -112,28 +117,40 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     let names = [Arc::clone(name)];
     let allowed = match allowed(connection, &names, destination.timeout).await {
         Ok(allowed) => allowed,
-        Err(error) => return report.fail(PERMISSIONS, SIDE, chain(&error).to_string(), SEE_LOG),
+        Err(error) => {
+            return report.fail(PERMISSIONS, DESTINATION, chain(&error).to_string(), SEE_LOG);
+        }
     };
 
     // Brokers leave out topics without Describe.
     let bits = allowed.get(name).copied().unwrap_or_default();
-    let command = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
+    let command =
+        |operations: &[&str]| Remedy::grant(&destination.tools, operations, &["--topic", name]);
     let lacking = missing(bits, &[WRITE, READ, DESCRIBE]);
     let lacking_for_configs = missing(bits, &[DESCRIBE_CONFIGS]);
 
     if !lacking.is_empty() {
         let operations: Vec<&str> = lacking.into_iter().chain(lacking_for_configs).collect();
         let found = format!("{} is missing for {name}", operations.join(", "));
-        return report.fail(PERMISSIONS, SIDE, found, command(&operations));
+        return report.fail(PERMISSIONS, DESTINATION, found, command(&operations));
     }
     if !lacking_for_configs.is_empty() {
         let found = format!(
             "DescribeConfigs is missing for {name}: truemirror cannot check that the topic is \
              compacted"
         );
-        return report.warn(PERMISSIONS, SIDE, found, command(&lacking_for_configs));
+        return report.warn(
+            PERMISSIONS,
+            DESTINATION,
+            found,
+            command(&lacking_for_configs),
+        );
     }
-    report.ok(PERMISSIONS, SIDE, "Write, Read, Describe, DescribeConfigs");
+    report.ok(
+        PERMISSIONS,
+        DESTINATION,
+        "Write, Read, Describe, DescribeConfigs",
+    );
 }
 
 /// Checks the right to write control records, which fill offsets without records and fence late
@@ -164,9 +181,10 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
     };
     let Some(found) = problem else {
         let found = format!("{} on the cluster", operation_names(enough));
-        return report.ok(MARKERS, SIDE, found);
+        return report.ok(MARKERS, DESTINATION, found);
     };
-    report.warn(MARKERS, SIDE, found, remedy);
+    let remedy = Remedy::with_grant(&destination.tools, remedy);
+    report.warn(MARKERS, DESTINATION, found, remedy);
 }
 
 fn operation_names(operations: &[Operation]) -> String {

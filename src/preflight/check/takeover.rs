@@ -5,9 +5,10 @@ use truemirror_config::Destination;
 use truemirror_takeover::Takeover;
 
 use super::report::CheckReport;
+use super::{DESTINATION, SEE_FOUND};
 use crate::survey::Connected;
 
-const WHAT: &str = "takeover";
+const CHECK: &str = "takeover";
 
 pub(super) async fn check(
     destination: &Destination,
@@ -17,6 +18,7 @@ pub(super) async fn check(
     let Some(table) = &destination.takeover else {
         return;
     };
+
     let takeover = Takeover::new(connected.cluster.clone(), table, &destination.connection);
     match takeover.check().await {
         Ok(()) => {
@@ -24,13 +26,8 @@ pub(super) async fn check(
                 "truemirror can join the brokers as broker {}",
                 table.broker_id
             );
-            report.ok(WHAT, "destination", found);
+            report.ok(CHECK, DESTINATION, found);
         }
-        Err(last_error) => report.fail(
-            WHAT,
-            "destination",
-            last_error.to_string(),
-            super::SEE_FOUND,
-        ),
+        Err(error) => report.fail(CHECK, DESTINATION, error.to_string(), SEE_FOUND),
     }
 }

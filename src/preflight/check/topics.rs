@@ -11,6 +11,7 @@ use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
+use super::cause::{Cause, Observation};
 use super::grants::{Kind, ORIGINAL, Rights, Scope};
 use super::permissions::{
     ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
@@ -18,7 +19,7 @@ use super::permissions::{
 };
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
-use crate::survey::{Connected, Pair, SurveyError};
+use crate::survey::{Connected, Pair, Remedy, SurveyError};
 
 /// Checks every topic that the mirror selects.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
@@ -34,12 +35,12 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         count => format!("{count} topics match: {}", some(&names)),
     };
     report.ok("topics", label, found);
-    replication(mirror, destination, report);
+    check_replication(mirror, destination, report);
 
     if names.is_empty() {
         return;
     }
-    permissions(pair, &matched, planned, report).await;
+    check_permissions(pair, &matched, planned, report).await;
 
     // The row about the replication factor stands for all topics that cannot be created.
     let lacks_brokers = lacks_brokers(mirror, destination);
@@ -68,10 +69,12 @@ fn planned_topics<'t>(
             TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. } => {
                 let value = |key: &str| source.effective.get(key).map(|value| &**value);
                 if value("remote.storage.enable") == Some("true") {
+                    let found =
+                        format!("{name} has remote.storage.enable=true; the copy is not tiered");
                     report.warn(
                         "tiered storage",
                         label,
-                        format!("{name} has remote.storage.enable=true; the copy is not tiered"),
+                        Cause::TieredStorage.at_topic(name, found),
                         "plan the destination's disks for the whole topic",
                     );
                 }
@@ -82,30 +85,31 @@ fn planned_topics<'t>(
                 creatable = creatable.saturating_add(usize::from(is_new));
             }
             TopicPlan::Unfit(reason) => {
-                let found = format!("{name}: {reason}");
+                let found = Cause::UnfitPartitions.at_topic(name, format!("{name}: {reason}"));
                 report.fail("partitions", label, found, super::SEE_FOUND);
             }
-            TopicPlan::Uncreatable(SurveyError { found, remedy }) => {
+            TopicPlan::Uncreatable(error) => {
                 refused = refused.saturating_add(1);
-                report.fail(CREATION, label, found, remedy);
+                let found = observed_error(error, Some(name), error.found.clone());
+                report.fail(CREATION, label, found, error.remedy.clone());
             }
             TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
-            TopicPlan::Taken(reason) => report.fail(
-                "topics",
-                label,
-                format!("{name}: {reason}"),
-                super::SEE_FOUND,
-            ),
+            TopicPlan::Taken { by, reason } => {
+                let found = Cause::Taken(by.clone()).at_topic(name, format!("{name}: {reason}"));
+                report.fail("topics", label, found, super::SEE_FOUND);
+            }
             TopicPlan::Leave(_) | TopicPlan::StandsBy(_) => {}
         }
     }
 
-    for (SurveyError { found, remedy }, topics) in unknown {
-        let remedy = match &**remedy {
-            "" => "look at the broker's log",
-            remedy => remedy,
+    for (error, topics) in unknown {
+        let remedy = if error.remedy.is_empty() {
+            "look at the broker's log".into()
+        } else {
+            error.remedy.clone()
         };
-        let found = format!("{}: {found}", some(&topics));
+        let text = format!("{}: {}", some(&topics), error.found);
+        let found = observed_error(error, topics.first().copied(), text);
         report.fail("topic configs", label, found, remedy);
     }
 
@@ -125,21 +129,32 @@ fn planned_topics<'t>(
     }
 }
 
+/// Topics that a cluster refuses with the same error code have one cause.
+fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> Observation {
+    Observation {
+        text,
+        cause: error.refusal.map(Cause::Refused),
+        topic: topic.cloned(),
+    }
+}
+
 /// The remedy for a pattern without a match.
-fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
+fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
     let mut rights = Rights::default();
     rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
     let commands = rights.commands(&tools.clone().without_prefix());
     if commands.is_empty() {
         return "correct the pattern: the name of a topic has only letters, digits, dots, \
                 underscores and hyphens"
-            .to_owned();
+            .into();
     }
-    format!(
+
+    let text = format!(
         "nothing if the topic is created later; else correct the pattern (it must match the whole \
          name), or let truemirror see the topic: {}",
         commands.join("; ")
-    )
+    );
+    Remedy::with_grant(tools, text)
 }
 
 /// Adds a row for each pattern without a match, and for each topic that a ring leaves out.
@@ -192,7 +207,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
         report.warn(
             "topics",
             label,
-            found,
+            Cause::CopyInRing.at_topic(tools.topic(name), found),
             "add its name to mirror.topics.include or to mirror.topics.exclude",
         );
     }
@@ -210,10 +225,11 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
     for (name, topic) in &source.topics {
         let selection = selector.selection(name, source);
         if selection == TopicSelection::NeverMirrored && filter.matches(name) {
+            let found = format!("{name} is an internal topic, truemirror does not mirror it");
             report.warn(
                 "topics",
                 label,
-                format!("{name} is an internal topic, truemirror does not mirror it"),
+                Cause::InternalTopic.at_topic(name, found),
                 "nothing; to remove this row, add the topic to mirror.topics.exclude",
             );
         }
@@ -223,7 +239,9 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
 
         if !topic.error.is_none() {
             let remedy = format!("look at the topic with {}", tools.describe_topic(name));
-            report.fail("topics", label, format!("{name}: {}", topic.error), remedy);
+            let found = format!("{name}: {}", topic.error);
+            let found = Cause::TopicError(topic.error).at_topic(name, found);
+            report.fail("topics", label, found, remedy);
         } else {
             matched.insert(Arc::clone(name), topic.clone());
         }
@@ -233,6 +251,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
         |name: &Arc<str>| selector.selection(name, source) == TopicSelection::OriginUnknown;
     if matched.keys().any(is_unknown) {
         let state_topic = pair.config.state.topic.as_str();
+        let command = tools.grant(&["Read", "Describe"], &["--topic", state_topic]);
         report.warn(
             "topics",
             label,
@@ -240,10 +259,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
                 "cannot read {state_topic} at the source, so truemirror would also copy the \
                  topics that the source has from the destination"
             ),
-            format!(
-                "if a right is missing: {}",
-                tools.grant(&["Read", "Describe"], &["--topic", state_topic])
-            ),
+            Remedy::with_grant(tools, format!("if a right is missing: {command}")),
         );
     }
     matched
@@ -255,7 +271,7 @@ fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
         .is_ok_and(|factor| factor > destination.metadata.brokers.len())
 }
 
-fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
+fn check_replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
     let factor = mirror.topics.replication_factor;
@@ -280,7 +296,7 @@ fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckRepor
     report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
 }
 
-async fn permissions(
+async fn check_permissions(
     pair: &Pair<'_>,
     matched: &BTreeMap<Arc<str>, TopicMetadata>,
     planned: &MirrorTopics,
@@ -346,17 +362,20 @@ async fn check_rights(
         return;
     }
 
-    let remedy = "look at the broker's log";
+    let mut fail = |text| {
+        let found = Cause::RightsUnknown.observed(text);
+        report.fail(check, label, found, "look at the broker's log");
+    };
     let connection = match cluster.cluster.any(Lane::Control).await {
         Ok(connection) => connection,
-        Err(error) => return report.fail(check, label, chain(&error).to_string(), remedy),
+        Err(error) => return fail(chain(&error).to_string()),
     };
     let allowed = match allowed(&connection, topics, cluster.timeout).await {
         Ok(allowed) => allowed,
-        Err(error) => return report.fail(check, label, chain(&error).to_string(), remedy),
+        Err(error) => return fail(chain(&error).to_string()),
     };
 
-    let mut lacking: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
+    let mut lacking: BTreeMap<Vec<&str>, Vec<&Arc<str>>> = BTreeMap::new();
     for topic in topics {
         let lacks = allowed
             .get(topic)
@@ -374,11 +393,17 @@ async fn check_rights(
     }
 
     for (operations, topics) in lacking {
+        let command = cluster.tools.grant_each(&operations, "--topic", &topics);
+        let found = Observation {
+            text: format!("{} is missing for {}", operations.join(", "), some(&topics)),
+            topic: topics.first().copied().cloned(),
+            cause: Some(Cause::MissingRights(operations)),
+        };
         report.fail(
             check,
             label,
-            format!("{} is missing for {}", operations.join(", "), some(&topics)),
-            cluster.tools.grant_each(&operations, "--topic", &topics),
+            found,
+            Remedy::with_grant(&cluster.tools, command),
         );
     }
 }

@@ -7,8 +7,8 @@ use truemirror_domain::side::Side;
 
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::survey::Pair;
 use crate::survey::topics::MirrorTopics;
+use crate::survey::{Pair, Remedy};
 
 const CHECK: &str = "write fence";
 
@@ -22,18 +22,20 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     if fenced.is_empty() {
         return;
     }
+
     let mirror = &pair.mirror.name;
     let destination = pair.destination;
     let found = format!(
         "the write fence of a switch hides at the destination whether truemirror has Write on {}",
         some(&fenced)
     );
+
     match destination.rights().await {
         Ok(rights) if lacks(rights, ALTER) => report.fail(
             CHECK,
             mirror,
             format!("{found}; Alter on the cluster is missing to take it over"),
-            destination.tools.grant(&["Alter"], &["--cluster"]),
+            Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
         ),
         Ok(_) => report.ok(CHECK, mirror, format!("{found}; run takes it over")),
         Err(error) => report.refused(CHECK, mirror, Side::Destination, error),

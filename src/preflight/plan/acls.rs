@@ -52,14 +52,14 @@ fn changes(
 
     // An ACL that the source has got from the destination does not go back.
     let source_states = pair.upstream.model();
-    let returning = source_states
+    let from_destination = source_states
         .map(|states| states.acls_from(&pair.destination.cluster))
         .unwrap_or_default();
-    let is_meant =
-        |rule: &AclRule| pair.mirror.acls.filter.matches(rule) && !returning.contains(rule);
+    let is_selected =
+        |rule: &AclRule| pair.mirror.acls.filter.matches(rule) && !from_destination.contains(rule);
     let mut changes = match pairing.and_then(Pairing::acls) {
-        Some(paired) => paired.changes(&rules.source, &rules.destination, &owned, is_meant),
-        None => AclChanges::between(&rules.source, &rules.destination, &owned, is_meant),
+        Some(paired) => paired.changes(&rules.source, &rules.destination, &owned, is_selected),
+        None => AclChanges::between(&rules.source, &rules.destination, &owned, is_selected),
     };
 
     // Write fences are not copied, and an ACL that another mirror claims is not removed.

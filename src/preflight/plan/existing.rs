@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::Earlier;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
+use truemirror_removal::{Obstacle, Preview, Removal, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
 
 use super::rows::{Action, Row};
@@ -23,6 +23,65 @@ const WHAT: &str = "existing topic";
 pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
+    /// By topic. A topic with a reason of its own has no entry.
+    pub(crate) outcomes: BTreeMap<Arc<str>, Outcome>,
+}
+
+/// What would happen to an existing topic, without its name, offsets and counts. `check` shows
+/// topics with the same outcome together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The topic differs from its source, and the policy is `fail`.
+    Differs,
+    /// The policy removes records, as soon as there is no blocker.
+    Removal {
+        deletes_topic: bool,
+        /// The topic has records that only the destination has.
+        has_own_records: bool,
+        blockers: Vec<Blocker>,
+    },
+    /// A fact about the topic could not be read.
+    Unknown,
+}
+
+/// An obstacle to a removal. Missing rights count as the same for all resources.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Blocker {
+    Right {
+        side: Side,
+        operations: Vec<&'static str>,
+    },
+    Other(Obstacle),
+}
+
+impl Outcome {
+    /// `None` if the copy goes on, or fails for another reason than a difference.
+    fn of(preview: &Result<Preview, Unknown>) -> Option<Self> {
+        match preview {
+            Ok(Preview::Continues(_) | Preview::Fails(_)) => None,
+            Ok(Preview::Differs(_)) => Some(Self::Differs),
+            Ok(Preview::Removes(removal)) => Some(Self::Removal {
+                deletes_topic: removal.cuts.is_empty(),
+                has_own_records: removal.amount.only_at_destination > 0,
+                blockers: removal.obstacles.iter().map(Blocker::of).collect(),
+            }),
+            Err(_) => Some(Self::Unknown),
+        }
+    }
+}
+
+impl Blocker {
+    fn of(obstacle: &Obstacle) -> Self {
+        match obstacle {
+            Obstacle::Right {
+                side, operations, ..
+            } => Self::Right {
+                side: *side,
+                operations: operations.clone(),
+            },
+            other => Self::Other(other.clone()),
+        }
+    }
 }
 
 /// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
@@ -83,6 +142,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
 
     let mut rows = Vec::new();
     let mut restarts = Restarts::default();
+    let mut outcomes = BTreeMap::new();
     for name in existing {
         let at_source = pair.source.metadata.topics.get(name);
         let at_destination = pair.destination.metadata.topics.get(name);
@@ -120,20 +180,31 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 .restored_configs,
         };
 
+        let preview = Box::pin(subject.preview(takeover.as_ref())).await;
+        if let Some(outcome) = Outcome::of(&preview) {
+            outcomes.insert(Arc::clone(name), outcome);
+        }
+
         let row = |action, message: String| pair.row(WHAT, &**name, action).remark(message);
-        match Box::pin(subject.preview(takeover.as_ref())).await {
+        match preview {
             Ok(Preview::Continues(message)) => {
                 rows.push(row(Action::Continue, message));
                 restarts.continued.push(Arc::clone(name));
             }
-            Ok(Preview::Fails(message)) => rows.push(row(Action::Refused, message)),
+            Ok(Preview::Differs(message) | Preview::Fails(message)) => {
+                rows.push(row(Action::Refused, message))
+            }
             Ok(Preview::Removes(removal)) => {
                 rows.extend(removal_rows(pair, name, &removal, &mut restarts))
             }
             Err(Unknown(message)) => rows.push(row(Action::Unknown, message)),
         }
     }
-    Existing { rows, restarts }
+    Existing {
+        rows,
+        restarts,
+        outcomes,
+    }
 }
 
 /// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.

@@ -19,6 +19,7 @@ pub(super) async fn rows(
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<Row> {
     let costs = estimate(pair, &to_be_copied(topics), deleted).await;
+
     let mut rows = Vec::new();
     for cost in costs.topics.iter().filter(|cost| cost.is_notable()) {
         let (action, remark) = match &cost.refusal {
@@ -27,6 +28,7 @@ pub(super) async fn rows(
         };
         rows.push(pair.row(WHAT, &*cost.topic, action).remark(remark));
     }
+
     if let Some(total) = costs.total {
         let remark = match total.faster {
             Some(advice) => format!("{}; {advice}", total.found),
@@ -34,6 +36,7 @@ pub(super) async fn rows(
         };
         rows.push(pair.note(WHAT, Action::Continue, remark));
     }
+
     if let Some(error) = costs.unreadable {
         rows.push(pair.note(WHAT, Action::Continue, error.to_string()));
     }

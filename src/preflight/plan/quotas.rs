@@ -12,11 +12,12 @@ const WHAT: &str = "client quota";
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(pair.source.quotas(), pair.destination.quotas());
     let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
+
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let client_id = &pair.config.destination.connection.client_id;
-            let others = pair.states.quota_claims(&pair.mirror.name.as_str().into());
-            let source = with_highest_quotas(source, &others);
+            let claims_of_others = pair.states.quota_claims(&pair.mirror.name.as_str().into());
+            let source = with_highest_quotas(source, &claims_of_others);
             let changes = quota_changes(&source, &destination, client_id);
             changes.iter().map(|change| row(pair, change)).collect()
         }

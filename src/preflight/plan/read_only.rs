@@ -45,21 +45,23 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let mut rows: Vec<Row> = recorded
         .iter()
         .map(|(name, topic)| {
-            row_of_ours(mirror, name, acl_action(denies, topic, true), &rules, tools)
+            let is_held = true;
+            let action = acl_action(denies, topic, is_held);
+            recorded_row(mirror, name, action, &rules, tools)
         })
         .collect();
 
-    let mirrored: Vec<_> = topics
+    let unrecorded: Vec<_> = topics
         .iter()
         .filter(|(name, topic)| denies && topic.is_mirrored() && !recorded.contains_key(*name))
         .collect();
-    if mirrored.is_empty() {
+    if unrecorded.is_empty() {
         return rows;
     }
 
     match proof_of_no_super_user(pair).await {
         Ok(None) => {
-            for (name, topic) in mirrored {
+            for (name, topic) in unrecorded {
                 let row = if topic.has_write_fence {
                     write_fence_row(mirror, name)
                 } else {
@@ -86,12 +88,12 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
 async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, SurveyError> {
     let destination = pair.destination;
     let group = probe_group(rand::random());
-    let seen = no_super_user(&destination.any().await?, &group, destination.timeout).await;
-    seen.map_err(|error| destination.refused(&error, "Describe"))
+    let proof = no_super_user(&destination.any().await?, &group, destination.timeout).await;
+    proof.map_err(|error| destination.refused(&error, "Describe"))
 }
 
 /// A topic whose ACL the state topic records as ours.
-fn row_of_ours(
+fn recorded_row(
     mirror: &str,
     topic: &Arc<str>,
     planned: AclAction,
@@ -137,7 +139,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, rules: &BTreeSet<AclRule>, tools: &To
     }
 
     let mut others = rules.iter().filter(|rule| topic_of(rule).is_none());
-    let alone = if others.any(|other| other.is_about_topic(topic)) {
+    let lockout_warning = if others.any(|other| other.is_about_topic(topic)) {
         ""
     } else {
         "the first ACL of the topic: with allow.everyone.if.no.acl.found=true it also locks out \
@@ -145,7 +147,8 @@ fn new_row(mirror: &str, topic: &Arc<str>, rules: &BTreeSet<AclRule>, tools: &To
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(
-        "{alone}truemirror removes it when you stop the topic; to remove it yourself: {by_hand}"
+        "{lockout_warning}truemirror removes it when you stop the topic; to remove it yourself: \
+         {by_hand}"
     ))
 }
 
@@ -191,7 +194,7 @@ mod tests {
             (AclAction::Lift, &there, Action::Remove),
             (AclAction::Nothing, &there, Action::Remove),
         ] {
-            let row = row_of_ours("m", &topic, step, there, &tools());
+            let row = recorded_row("m", &topic, step, there, &tools());
             assert_eq!(row.action, action, "{step:?}");
             assert!(row.remark.ends_with(COMMAND), "{}", row.remark);
         }

@@ -21,6 +21,7 @@ pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<
         let (errors, _) = errors(state, topic.partitions.len(), destination).await;
         return errors.into_iter().map(refused).collect();
     }
+
     match creation(state, destination).await {
         Ok(new) => {
             let configs = new.configs.iter().map(|(key, value)| (key, value));

@@ -58,9 +58,10 @@ fn topic_rows(
     };
 
     match &topic.plan {
-        TopicPlan::Taken(message) | TopicPlan::Unfit(message) => {
-            single_row(Action::Refused, message)
+        TopicPlan::Taken {
+            reason: message, ..
         }
+        | TopicPlan::Unfit(message) => single_row(Action::Refused, message),
         TopicPlan::StandsBy(reason) => single_row(Action::Leave, reason),
         TopicPlan::Uncreatable(error) => single_row(Action::Refused, error),
         TopicPlan::Unknown(error) => single_row(Action::Unknown, error),
@@ -318,7 +319,10 @@ mod tests {
         let topic = Topic {
             partitions: 3,
             has_write_fence: false,
-            plan: TopicPlan::Taken("mirror a has it".to_owned()),
+            plan: TopicPlan::Taken {
+                by: crate::survey::topics::TakenBy::Rival("a".into()),
+                reason: "mirror a has it".to_owned(),
+            },
         };
         assert_eq!(shown(&topic), ["refused topic t:  ->  (mirror a has it)"]);
         assert!(!topic.is_mirrored());

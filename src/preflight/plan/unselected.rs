@@ -10,12 +10,13 @@ use crate::survey::Pair;
 /// A row for each of these topics.
 pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let mirror = pair.mirror.name.as_str();
-    let wanted = &pair.mirror.topics;
+    let selection = &pair.mirror.topics;
     let mut topics = pair.states.topics(&mirror.into());
     topics.retain(|name, topic| {
-        topic.desired != DesiredState::Stopped && !wanted.filter.matches(name)
+        topic.desired != DesiredState::Stopped && !selection.filter.matches(name)
     });
-    let (action, message) = match wanted.on_unselected {
+
+    let (action, message) = match selection.on_unselected {
         OnUnselected::Stop => (
             Action::Stop,
             "a running process that reloads this file stops the topic for good, as truemirror \
@@ -27,6 +28,7 @@ pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
              truemirror stop makes it writable",
         ),
     };
+
     let row = |name: &str| {
         let message = format!("mirror.topics does not select this mirrored topic: {message}");
         pair.row("topic", name, action).remark(message)

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
@@ -20,17 +21,18 @@ type Users = BTreeMap<Arc<str>, Vec<&'static str>>;
 /// One row for each missing user, or a row with the reason why they are unknown.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(read_users(pair.source), read_users(pair.destination));
-    let unknown = |side: &str, error: &SurveyError| {
+    let unknown = |side: Side, error: &SurveyError| {
         let message = format!("not compared: the {side}: {error}");
         vec![pair.note(WHAT, Action::Leave, message)]
     };
+
     match (source, destination) {
         (Ok(source), Ok(destination)) => {
             let tools = &pair.destination.tools;
             missing_users(&pair.mirror.name, &source, &destination, tools)
         }
-        (Err(error), _) => unknown("source", &error),
-        (_, Err(error)) => unknown("destination", &error),
+        (Err(error), _) => unknown(Side::Source, &error),
+        (_, Err(error)) => unknown(Side::Destination, &error),
     }
 }
 
@@ -48,14 +50,15 @@ async fn read_users(connected: &Connected) -> Result<Users, SurveyError> {
 fn missing_users(mirror: &str, source: &Users, destination: &Users, tools: &Tools) -> Vec<Row> {
     let mut rows = Vec::new();
     for (user, mechanisms) in source {
-        let here = destination.get(user);
-        let is_missing = |mechanism: &&&str| here.is_none_or(|here| !here.contains(*mechanism));
+        let present = destination.get(user).map_or(&[][..], Vec::as_slice);
+        let is_missing = |mechanism: &&&str| !present.contains(*mechanism);
         let missing: Vec<&str> = mechanisms.iter().filter(is_missing).copied().collect();
         if missing.is_empty() {
             continue;
         }
-        let credentials = missing.iter();
-        let credentials: Vec<String> = credentials
+
+        let credentials: Vec<String> = missing
+            .iter()
             .map(|mechanism| format!("{mechanism}=[password=PASSWORD]"))
             .collect();
         let row = Row::new(mirror, WHAT, &**user, Action::ByHand);

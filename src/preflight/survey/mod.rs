@@ -3,6 +3,7 @@
 
 pub mod cost;
 pub mod distance;
+mod error;
 pub(crate) mod samples;
 pub mod state;
 mod stretches;
@@ -10,7 +11,6 @@ pub(crate) mod topics;
 pub mod verdicts;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,38 +32,13 @@ use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_removal as removal;
 use truemirror_wire::error_code::ErrorCode;
 
+pub use self::error::SurveyError;
+pub(crate) use self::error::{ClusterRefusal, Remedy};
 use super::mirrors::Endpoint;
 
 /// The remedy if a policy of the destination refuses to create a topic.
 const POLICY: &str =
     "change the destination's create.topic.policy.class.name, or create the topic by hand";
-
-/// Why something is unknown or refused.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SurveyError {
-    pub found: String,
-    /// The remedy; can be empty.
-    pub remedy: String,
-}
-
-impl SurveyError {
-    pub(crate) fn new(found: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self {
-            found: found.into(),
-            remedy: remedy.into(),
-        }
-    }
-}
-
-impl fmt::Display for SurveyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.found)?;
-        match &*self.remedy {
-            "" => Ok(()),
-            remedy => write!(f, "; {remedy}"),
-        }
-    }
-}
 
 /// A reachable cluster.
 pub struct Connected {
@@ -154,9 +129,9 @@ impl Connected {
     pub(crate) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
         let remedy = match error.code() {
             Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                self.tools.grant(&[operation], &["--cluster"])
+                Remedy::grant(&self.tools, &[operation], &["--cluster"])
             }
-            _ => String::new(),
+            _ => Remedy::default(),
         };
         SurveyError::new(chain(error).to_string(), remedy)
     }

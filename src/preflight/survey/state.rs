@@ -15,7 +15,7 @@ use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs}
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, SurveyError};
+use super::{Connected, Remedy, SurveyError};
 
 /// Time limit for reading the state topic.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -33,13 +33,11 @@ pub async fn read(
     }
 
     let name = state.topic.as_str();
-    let rights = ["Read", "Describe"];
+    let tools = &destination.tools;
+    let command = tools.grant(&["Read", "Describe"], &["--topic", name]);
     Err(SurveyError::new(
         "cannot read the topic, so paused and stopped topics look like new topics",
-        format!(
-            "if a right is missing: {}",
-            destination.tools.grant(&rights, &["--topic", name])
-        ),
+        Remedy::with_grant(tools, format!("if a right is missing: {command}")),
     ))
 }
 
@@ -170,7 +168,8 @@ pub(crate) async fn creation(
         return Ok(new);
     }
 
-    let grant = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
+    let grant =
+        |operations: &[&str]| Remedy::grant(&destination.tools, operations, &["--topic", name]);
     let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
     let found = chain(&error).to_string();
     let (found, remedy) = match error.code() {
@@ -182,8 +181,8 @@ pub(crate) async fn creation(
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             (found, grant(&needed))
         }
-        Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.to_owned()),
-        _ => (found, "look at the destination broker's log".to_owned()),
+        Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.into()),
+        _ => (found, "look at the destination broker's log".into()),
     };
     Err(SurveyError::new(found, remedy))
 }

@@ -23,7 +23,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, POLICY, Pair, SurveyError};
+use super::{Connected, POLICY, Pair, Remedy, SurveyError};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -64,13 +64,26 @@ pub(crate) enum TopicPlan {
     /// It is not the turn of this mirror of a pair, for this reason.
     StandsBy(String),
     /// `run` would refuse the topic, because another mirror or its owner has it.
-    Taken(String),
+    Taken { by: TakenBy, reason: String },
     /// `run` would refuse the topic, because the destination cannot have its partitions.
     Unfit(String),
     /// The destination refuses to create the topic.
     Uncreatable(SurveyError),
     /// A cluster does not show the topic.
     Unknown(SurveyError),
+}
+
+/// What keeps a mirror from beginning with a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TakenBy {
+    /// The mirror has copies under another prefix.
+    OtherPrefix,
+    /// This mirror of the source cluster copies the topic from the destination.
+    Loop(Arc<str>),
+    /// This other mirror copies into the topic.
+    Rival(Arc<str>),
+    /// This mirror has stopped the topic, so clients can use it.
+    Clients(Arc<str>),
 }
 
 impl Topic {
@@ -162,7 +175,10 @@ pub(crate) async fn plan_topics(
 
         // The first obstacle decides. `None` is a topic that has to be created.
         let plan = if let Some(text) = &other_prefix {
-            Some(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
+            Some(TopicPlan::Taken {
+                reason: format!("{text}; {KEEP_PREFIX}"),
+                by: TakenBy::OtherPrefix,
+            })
         } else if let (Some(pairing), Some(reason)) = (pairing, waits) {
             Some(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
         } else if known.desired != DesiredState::Mirroring {
@@ -170,9 +186,15 @@ pub(crate) async fn plan_topics(
         } else if let Some(back) =
             there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop())
         {
-            Some(TopicPlan::Taken(mirror_loop(&back)))
+            Some(TopicPlan::Taken {
+                reason: mirror_loop(&back),
+                by: TakenBy::Loop(back),
+            })
         } else if let Some(rival) = rival {
-            Some(TopicPlan::Taken(refused_for(&rival)))
+            Some(TopicPlan::Taken {
+                reason: refused_for(&rival),
+                by: TakenBy::Rival(rival),
+            })
         } else if here.is_none()
             && pairing.is_none()
             && pair.states.holds_back(&mirror, &name, together)
@@ -183,9 +205,10 @@ pub(crate) async fn plan_topics(
             pair.states
                 .owned_since(&mirror, &name, here.topic_id, on_divergence)
         }) {
-            Some(TopicPlan::Taken(belongs_to_its_owner(
-                &mirror, &name, &other,
-            )))
+            Some(TopicPlan::Taken {
+                reason: belongs_to_its_owner(&mirror, &name, &other),
+                by: TakenBy::Clients(other),
+            })
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;
@@ -284,10 +307,10 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
         match responses.await {
             Ok(responses) => by_topic.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
-                    let remedy = connected
-                        .tools
-                        .grant(&["DescribeConfigs"], &["--topic", &name]);
+                    let remedy =
+                        Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--topic", &name]);
                     SurveyError::new(format!("DescribeConfigs: {refusal}"), remedy)
+                        .refused_by(connected.cluster.side(), Some(refusal.code))
                 });
                 (name, configs)
             })),
@@ -305,15 +328,14 @@ fn described<'d, C>(
     name: &str,
     by_topic: &'d Described<C>,
 ) -> Result<&'d C, TopicPlan> {
-    let unknown = |found: &str, remedy: &str| {
-        let found = format!("configs at the {side}: {found}");
-        Err(TopicPlan::Unknown(SurveyError::new(found, remedy)))
+    let error = match by_topic.get(name) {
+        Some(Ok(configs)) => return Ok(configs),
+        Some(Err(error)) => error.clone(),
+        None => SurveyError::new("the answer does not contain the topic", ""),
     };
-    match by_topic.get(name) {
-        Some(Ok(configs)) => Ok(configs),
-        Some(Err(SurveyError { found, remedy })) => unknown(found, remedy),
-        None => unknown("the answer does not contain the topic", ""),
-    }
+
+    let found = format!("configs at the {side}: {}", error.found);
+    Err(TopicPlan::Unknown(SurveyError { found, ..error }))
 }
 
 /// The plan for an existing topic; `None` if the topic does not exist.
@@ -384,15 +406,16 @@ async fn create(
             creation,
             creatable,
         },
-        Err(error) => TopicPlan::Uncreatable(SurveyError::new(
-            chain(&error).to_string(),
-            creation_remedy(&error, connected, name),
-        )),
+        Err(error) => {
+            let remedy = creation_remedy(&error, connected, name);
+            let refusal = SurveyError::new(chain(&error).to_string(), remedy);
+            TopicPlan::Uncreatable(refusal.refused_by(Side::Destination, error.code()))
+        }
     }
 }
 
 /// The remedy if the destination refuses to create a topic.
-fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> String {
+fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> Remedy {
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             let operations = [
@@ -405,18 +428,16 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
                 "AlterConfigs",
                 "DescribeConfigs",
             ];
-            destination.tools.grant(&operations, &["--topic", topic])
+            Remedy::grant(&destination.tools, &operations, &["--topic", topic])
         }
-        Some(ErrorCode::INVALID_CONFIG) => {
-            "name the key in mirror.topics.config_exclude".to_owned()
-        }
+        Some(ErrorCode::INVALID_CONFIG) => "name the key in mirror.topics.config_exclude".into(),
         Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
-            "start more brokers, or set mirror.topics.replication_factor".to_owned()
+            "start more brokers, or set mirror.topics.replication_factor".into()
         }
-        Some(ErrorCode::POLICY_VIOLATION) => POLICY.to_owned(),
+        Some(ErrorCode::POLICY_VIOLATION) => POLICY.into(),
         Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {
-            "choose another mirror.topics.prefix, or exclude the topic".to_owned()
+            "choose another mirror.topics.prefix, or exclude the topic".into()
         }
-        _ => "look at the destination broker's log".to_owned(),
+        _ => "look at the destination broker's log".into(),
     }
 }

@@ -15,7 +15,7 @@ use truemirror_domain::address::Address;
 use truemirror_domain::side::Side;
 use truemirror_host::boxed;
 use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
-use truemirror_kafka::cluster::tools::{Tools, quoted};
+use truemirror_kafka::cluster::tools::{Grantee, Tools, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 pub(super) use self::needed::ORIGINAL;
@@ -36,21 +36,15 @@ pub(super) struct Script {
     /// The script has the rights for drills, switches and the way back.
     #[serde(skip)]
     pub(super) is_complete: bool,
+    /// Who gets the rights. The script stands for each remedy with the same grantee.
+    #[serde(skip)]
+    pub(super) grantee: Option<Grantee>,
     /// The file of `--command-config`.
     command_config: Option<String>,
     commands: Vec<String>,
 }
 
 impl Script {
-    /// True if a remedy has a command that grants a right to the same principal at the same
-    /// cluster.
-    pub(super) fn has_grant_in(&self, remedy: &str) -> bool {
-        self.commands
-            .first()
-            .and_then(|command| command.split_once(" --operation"))
-            .is_some_and(|(start, _)| remedy.contains(start))
-    }
-
     fn new(config: &Config, account: &Account<'_>, options: &GrantOptions) -> Self {
         let tools = account.tools();
         let named = |principal| {
@@ -60,11 +54,11 @@ impl Script {
         };
         let mut commands = account.rights.commands(&named(options.principal.clone()));
 
+        // If the controllers' listener has no login, the brokers are anonymous there too, so the
+        // anonymous user already has the right to join.
         if tools.side() == Side::Destination
-&& let Some(takeover) = &config.destination.takeover
-// If the controllers' listener has no login, the brokers are anonymous there too, and
-// have the right.
-&& takeover.security.principal() != "User:ANONYMOUS"
+            && let Some(takeover) = &config.destination.takeover
+            && takeover.security.principal() != "User:ANONYMOUS"
         {
             let controllers = Endpoint {
                 security: &takeover.security,
@@ -82,6 +76,7 @@ impl Script {
             side: tools.side().to_string(),
             is_complete: options.extras.drill && options.extras.failback && options.extras.switch,
             bootstrap_server: tools.server().to_owned(),
+            grantee: named(options.principal.clone()).grantee(),
             command_config: tools.admin_file().map(str::to_owned),
             commands,
         }

@@ -35,7 +35,7 @@ pub(in crate::check) enum Kind {
     Cluster,
 }
 
-/// The operations of each resource, one bit per code.
+/// The operations on each resource. Bit N stands for the operation with Kafka's code N.
 #[derive(Clone, Debug, Default)]
 pub(in crate::check) struct Rights(BTreeMap<(Kind, Scope), u32>);
 
@@ -56,41 +56,65 @@ impl Rights {
 
     /// The resources of one type, with their operations.
     pub(super) fn of(&self, kind: Kind) -> Vec<(&Scope, Vec<Operation>)> {
-        let fitting = self.0.iter().filter(|((found, _), _)| *found == kind);
-        let listed = fitting.map(|((_, scope), bits)| (scope, operations(*bits)));
-        listed.collect()
+        self.0
+            .iter()
+            .filter(|((resource_kind, _), _)| *resource_kind == kind)
+            .map(|((_, scope), bits)| (scope, operations(*bits)))
+            .collect()
+    }
+
+    /// The operations that wider scopes already allow on all names of `scope`.
+    fn inherited_bits(&self, kind: Kind, scope: &Scope) -> u32 {
+        scope
+            .wider()
+            .into_iter()
+            .filter_map(|wider| self.0.get(&(kind, wider)))
+            .fold(0, |union, bits| union | bits)
     }
 
     /// One command for all resources with the same type, pattern type and operations, because
     /// Kafka's tool takes seconds to start. Leaves out a resource if wider scopes have all of its
     /// operations.
     pub(in crate::check) fn commands(&self, tools: &Tools) -> Vec<String> {
-        let mut lines: BTreeMap<(Kind, Reverse<u32>, bool), Vec<&str>> = BTreeMap::new();
+        let mut resources_by_command: BTreeMap<Command, Vec<&str>> = BTreeMap::new();
         for ((kind, scope), bits) in &self.0 {
-            let wider = scope.wider().into_iter();
-            let wider = wider.filter_map(|wider| self.0.get(&(*kind, wider)));
-            if bits & !wider.fold(0_u32, |all, more| all | more) == 0 {
+            if bits & !self.inherited_bits(*kind, scope) == 0 {
                 continue;
             }
-            let is_prefix = matches!(scope, Scope::Prefix(_));
-            let words = lines.entry((*kind, Reverse(*bits), is_prefix)).or_default();
+
+            let command = Command {
+                kind: *kind,
+                operation_bits: Reverse(*bits),
+                is_prefixed: matches!(scope, Scope::Prefix(_)),
+            };
+            let resources = resources_by_command.entry(command).or_default();
             match kind {
-                Kind::Topic => words.extend(["--topic", scope.name()]),
-                Kind::Group => words.extend(["--group", scope.name()]),
-                Kind::TransactionalId => words.extend(["--transactional-id", scope.name()]),
-                Kind::Cluster => words.push("--cluster"),
+                Kind::Topic => resources.extend(["--topic", scope.name()]),
+                Kind::Group => resources.extend(["--group", scope.name()]),
+                Kind::TransactionalId => resources.extend(["--transactional-id", scope.name()]),
+                Kind::Cluster => resources.push("--cluster"),
             }
         }
+
         let mut commands = Vec::new();
-        for ((_, Reverse(bits), is_prefix), mut words) in lines {
-            if is_prefix {
-                words.extend(PREFIXED);
+        for (command, mut resources) in resources_by_command {
+            if command.is_prefixed {
+                resources.extend(PREFIXED);
             }
+            let Reverse(bits) = command.operation_bits;
             let names: Vec<&str> = operations(bits).iter().map(|(name, _)| *name).collect();
-            commands.push(tools.grant(&names, &words));
+            commands.push(tools.grant(&names, &resources));
         }
         commands
     }
+}
+
+/// What the resources of one command have in common. The fields give the order of the commands.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Command {
+    kind: Kind,
+    operation_bits: Reverse<u32>,
+    is_prefixed: bool,
 }
 
 fn operations(bits: u32) -> Vec<Operation> {

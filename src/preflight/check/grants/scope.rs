@@ -25,6 +25,7 @@ impl Scope {
         let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
             return vec![Self::All];
         };
+
         let mut extractor = Extractor::new();
         let beginnings = extractor.limit_literal_len(LONGEST_NAME).extract(&parsed);
         match beginnings.literals() {
@@ -37,11 +38,14 @@ impl Scope {
         // The limit of the length can cut a character.
         let chunk = literal.as_bytes().utf8_chunks().next();
         let text = chunk.map_or("", |chunk| chunk.valid()).to_owned();
-        match (literal.is_exact(), text.is_empty()) {
-            (true, true) => None,
-            (true, false) => Some(Self::Name(text)),
-            (false, true) => Some(Self::All),
-            (false, false) => Some(Self::Prefix(text)),
+
+        // An exact literal is a whole match, and any other is the beginning of matches.
+        if literal.is_exact() {
+            (!text.is_empty()).then_some(Self::Name(text))
+        } else if text.is_empty() {
+            Some(Self::All)
+        } else {
+            Some(Self::Prefix(text))
         }
     }
 
@@ -65,7 +69,7 @@ impl Scope {
 
     /// False if the scope has a character that no topic can have.
     pub(in crate::check) fn can_have_topics(&self) -> bool {
-        let is_legal = |c: char| c == '.' || is_of_name(c);
+        let is_legal = |c: char| c == '.' || is_name_character(c);
         *self == Self::All || self.name().chars().all(is_legal)
     }
 
@@ -90,17 +94,20 @@ impl Scope {
     }
 }
 
-const fn is_of_name(c: char) -> bool {
+const fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
 }
 
-/// Takes a dot between two letters or digits for itself. Otherwise `com.acme.orders` would need
-/// rights on all names that begin with `com`.
+/// Escapes each dot between two characters of a name. Otherwise `com.acme.orders` would need rights
+/// on all names that begin with `com`.
 fn with_literal_dots(pattern: &str) -> String {
     let mut text = String::new();
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
-        if c == '.' && text.ends_with(is_of_name) && chars.peek().copied().is_some_and(is_of_name) {
+        if c == '.'
+            && text.ends_with(is_name_character)
+            && chars.peek().copied().is_some_and(is_name_character)
+        {
             text.push('\\');
         }
         text.push(c);

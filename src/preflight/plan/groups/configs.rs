@@ -38,6 +38,8 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
     .await;
     let at_source = at_source.map_err(|error| format!("the source: {}", chain(&error)))?;
     let mut at_source = at_source.unwrap_or_default();
+
+    // A group without configs matters only if `run` has copied some, which it would then remove.
     at_source.retain(|group, values| {
         copied.contains_key(group) || !values.as_ref().is_ok_and(|values| values.is_empty())
     });
@@ -55,16 +57,18 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
             .as_ref()
             .and_then(|configs| configs.get(&group));
         match (values, present) {
-            (Err(refusal), _) => rows.push(unread(pair, source, &group, &refusal)),
-            (_, Some(Err(refusal))) => rows.push(unread(pair, destination, &group, refusal)),
+            (Err(refusal), _) => rows.push(unreadable_row(pair, source, &group, &refusal)),
+            (_, Some(Err(refusal))) => {
+                rows.push(unreadable_row(pair, destination, &group, refusal))
+            }
             (Ok(_), None) => {
                 let message =
                     "the destination is older than Kafka 4.0 and has no configs of groups";
                 rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
             (Ok(values), Some(Ok(present))) => {
-                let known = copied.get(&group).cloned().unwrap_or_default();
-                let changes = config_changes(&values, present, &known).into_iter();
+                let copied_before = copied.get(&group).cloned().unwrap_or_default();
+                let changes = config_changes(&values, present, &copied_before).into_iter();
                 let changes = changes.filter(|change| claims.allows(&group, change, present));
                 rows.extend(changes.map(|(key, value)| {
                     let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
@@ -77,7 +81,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
 }
 
 /// The row of a group whose configs a cluster does not show.
-fn unread(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal) -> Row {
+fn unreadable_row(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal) -> Row {
     let message = format!("at the {}: {refusal}", connected.cluster.side());
     if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
         return pair.row(WHAT, group, Action::Unknown).remark(message);

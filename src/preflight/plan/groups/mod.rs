@@ -15,8 +15,9 @@ use crate::survey::{self, Pair};
 
 /// The rows of all groups.
 pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Restarts) -> Vec<Row> {
-    let mut inherited = inherited(pair, restarts.continued).await;
+    let mut inherited = inheriting_topics(pair, restarts.continued).await;
     inherited.extend(restarts.truncated);
+
     let mut rows = offsets::rows(pair, topics, inherited, &restarts.deleted).await;
     if pair.mirror.groups.sync && super::topics::any_is_active(topics) {
         rows.extend(configs::rows(pair).await);
@@ -25,7 +26,10 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
 }
 
 /// The `continued` topics whose commits at the destination `run` inherits. They have no new ends.
-async fn inherited(pair: &Pair<'_>, mut continued: Vec<Arc<str>>) -> BTreeMap<Arc<str>, Ends> {
+async fn inheriting_topics(
+    pair: &Pair<'_>,
+    mut continued: Vec<Arc<str>>,
+) -> BTreeMap<Arc<str>, Ends> {
     let mirror = pair.mirror.name.as_str().into();
     continued.retain(|topic| {
         let known = pair.states.topic(&mirror, topic);
@@ -34,12 +38,16 @@ async fn inherited(pair: &Pair<'_>, mut continued: Vec<Arc<str>>) -> BTreeMap<Ar
     if !pair.mirror.groups.sync || continued.is_empty() {
         return BTreeMap::new();
     }
-    let there = survey::state::read(&pair.config.state, pair.source).await;
-    let there = there.unwrap_or_default();
+
+    let source_states = survey::state::read(&pair.config.state, pair.source).await;
+    let source_states = source_states.unwrap_or_default();
     continued.retain(|topic| {
-        let mut sides = [(&there, pair.source), (pair.states, pair.destination)].into_iter();
-        sides.any(|(model, side)| model.has_copied_into(topic, side.metadata.topic_id(topic)))
+        let source_id = pair.source.metadata.topic_id(topic);
+        let destination_id = pair.destination.metadata.topic_id(topic);
+        source_states.has_copied_into(topic, source_id)
+            || pair.states.has_copied_into(topic, destination_id)
     });
+
     let without_ends = |topic| (topic, Ends::new());
     continued.into_iter().map(without_ends).collect()
 }

@@ -1,0 +1,88 @@
+//! Why a survey has no answer, and what the operator can do. Must not send requests.
+
+use std::fmt;
+
+use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::tools::{Grantee, Tools};
+use truemirror_wire::error_code::ErrorCode;
+
+/// Why something is unknown or refused.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SurveyError {
+    pub found: String,
+    pub(crate) remedy: Remedy,
+    /// Set for requests about single topics, so that `check` can name a common refusal once.
+    pub(crate) refusal: Option<ClusterRefusal>,
+}
+
+impl SurveyError {
+    pub(crate) fn new(found: impl Into<String>, remedy: impl Into<Remedy>) -> Self {
+        Self {
+            found: found.into(),
+            remedy: remedy.into(),
+            refusal: None,
+        }
+    }
+
+    pub(crate) fn refused_by(self, side: Side, code: Option<ErrorCode>) -> Self {
+        Self {
+            refusal: Some(ClusterRefusal { side, code }),
+            ..self
+        }
+    }
+}
+
+impl fmt::Display for SurveyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.found)?;
+        if self.remedy.is_empty() {
+            return Ok(());
+        }
+        write!(f, "; {}", self.remedy.text)
+    }
+}
+
+/// A cluster has refused a request, or has not responded to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClusterRefusal {
+    side: Side,
+    /// `None` if there was no response.
+    code: Option<ErrorCode>,
+}
+
+/// What the operator can do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Remedy {
+    /// Empty if no remedy is known.
+    pub(crate) text: String,
+    /// Who gets a right, if the text has a command that grants one.
+    pub(crate) grantee: Option<Grantee>,
+}
+
+impl Remedy {
+    /// The command that grants operations. See [`Tools::grant`].
+    pub(crate) fn grant(tools: &Tools, operations: &[&str], resources: &[&str]) -> Self {
+        Self::with_grant(tools, tools.grant(operations, resources))
+    }
+
+    /// A text that has a grant which `tools` has built.
+    pub(crate) fn with_grant(tools: &Tools, text: String) -> Self {
+        Self {
+            text,
+            grantee: tools.grantee(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.text.is_empty()
+    }
+}
+
+impl<T: Into<String>> From<T> for Remedy {
+    fn from(text: T) -> Self {
+        Self {
+            text: text.into(),
+            grantee: None,
+        }
+    }
+}
