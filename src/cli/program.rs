@@ -119,7 +119,8 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
     let config = Config::load(path, None).map_err(bad_config)?;
     let sites = Sites::load(config, path).map_err(bad_config)?;
     let findings = runtime.block_on(check::check(&sites, &GrantFlags::default()));
-    Ok(print(&findings.short(), findings.report.failed()))
+    print(&findings.short());
+    Ok(exit::of_success(!findings.report.failed()))
 }
 
 fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -137,7 +138,8 @@ fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
     } else {
         findings.short()
     };
-    Ok(print(&text, findings.report.failed()))
+    print(&text);
+    Ok(exit::of_success(!findings.report.failed()))
 }
 
 fn print_grants(sites: &Sites, flags: &GrantFlags, runtime: &Runtime) -> Result<u8, Reported> {
@@ -169,7 +171,8 @@ fn plan(args: &PlanArgs, site: Option<&str>) -> Result<u8, Reported> {
     } else {
         plan.short()
     };
-    Ok(print(&text, plan.failed()))
+    print(&text);
+    Ok(exit::of_success(!plan.failed()))
 }
 
 fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -177,7 +180,8 @@ fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported
     let text = runtime
         .block_on(crate::move_states::run(&config, &args.to))
         .map_err(|error| failed(chain(&*error)))?;
-    Ok(print(&text, false))
+    print(&text);
+    Ok(exit::DONE)
 }
 
 fn strimzi(args: &StrimziArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -187,7 +191,8 @@ fn strimzi(args: &StrimziArgs, site: Option<&str>) -> Result<u8, Reported> {
         StrimziError::Mirror(_) => fail(exit::USAGE, reason),
         StrimziError::Destination(_) => failed(reason),
     })?;
-    Ok(print(&text, false))
+    print(&text);
+    Ok(exit::DONE)
 }
 
 fn verify(args: &VerifyArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -217,7 +222,8 @@ fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Rep
     } else {
         report.to_string()
     };
-    Ok(print(&text, report.failed()))
+    print(&text);
+    Ok(exit::of_success(!report.failed()))
 }
 
 /// `reverse` needs no cluster.
@@ -288,9 +294,8 @@ fn runtime() -> Result<Runtime, Reported> {
 }
 
 /// Prints a result. If standard output is closed, the exit code still has it.
-fn print(text: &str, has_failed: bool) -> u8 {
+fn print(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
-    exit::of_success(!has_failed)
 }
 
 /// Prints the reason. If standard error is closed, the exit code still has the result.

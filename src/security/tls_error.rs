@@ -31,9 +31,16 @@ pub enum TlsError {
          there, or it refuses the connection"
     )]
     Closed,
-    /// The certificate of the other side is not valid.
+    /// The certificate of the other side is not valid, for another reason than its names or dates.
     #[error("its certificate {why}")]
     Certificate {
+        /// The reason why the certificate is invalid.
+        why: String,
+    },
+    /// The certificate of the other side is for another host, has expired, or is not valid yet.
+    /// Trust in another authority would not mend that.
+    #[error("its certificate {why}")]
+    WrongHostOrTime {
         /// The reason why the certificate is invalid.
         why: String,
     },
@@ -71,14 +78,25 @@ impl TlsError {
     pub(super) fn of_rustls(error: &rustls::Error, has_certificate: bool) -> Self {
         match error {
             rustls::Error::InvalidMessage(_) => Self::NotTls,
-            rustls::Error::InvalidCertificate(fault) => Self::Certificate {
-                why: certificate_message(fault),
-            },
+            rustls::Error::InvalidCertificate(fault) => Self::of_certificate(fault),
             rustls::Error::AlertReceived(alert) => Self::Refused {
                 alert: format!("{alert:?}"),
                 why: alert_message(*alert, has_certificate),
             },
             other => Self::Handshake(other.to_string()),
+        }
+    }
+
+    fn of_certificate(error: &CertificateError) -> Self {
+        let why = certificate_message(error);
+        match error {
+            CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. }
+            | CertificateError::NotValidForName
+            | CertificateError::NotValidForNameContext { .. } => Self::WrongHostOrTime { why },
+            _ => Self::Certificate { why },
         }
     }
 }

@@ -30,7 +30,7 @@ pub enum ReverseError {
     /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// Not one mirror.
+    /// The command line does not name exactly one mirror of the file.
     #[error(transparent)]
     Mirror(#[from] NotOneMirror),
 }
@@ -117,11 +117,14 @@ pub fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<String, Reverse
 
 fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, ConfigErrors> {
     let forth = mirror_table(tables, name);
-    let named = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
-    let back = named.unwrap_or_else(|| way_back(name));
-    let can_truncate = tables
+    let pair_name = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
+    let back = pair_name.unwrap_or_else(|| way_back(name));
+
+    // A truncation needs a takeover at the cluster that loses the records.
+    let has_takeover = tables
         .get("destination")
         .is_some_and(|table| table.get("takeover").is_some());
+    let suggested_policy = if has_takeover { "truncate" } else { "recreate" };
 
     let mut tables = tables_of_way_back(name, &written(tables, &forth, &Marks::default()), site)?;
     let mut mirror = mirror_table(&tables, &back);
@@ -145,12 +148,12 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
     mirror.insert("topics".to_owned(), Value::Table(topics));
 
     move_ports(&mut tables);
-    let header = header(name, &forth, &back, can_truncate);
+    let header = header(name, &forth, &back, suggested_policy);
     Ok(header + &written(&tables, &mirror, &MARKS))
 }
 
 /// The comment at the top, with the keys that the table `forth` of mirror `name` still needs.
-fn header(name: &str, forth: &Table, back: &str, can_truncate: bool) -> String {
+fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> String {
     let mut out = format!(
         "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the \
          old source.\n# Look at the lines with FILL IN and CHECK. Then run truemirror check with \
@@ -170,9 +173,8 @@ fn header(name: &str, forth: &Table, back: &str, can_truncate: bool) -> String {
         .get("policy")
         .and_then(|policy| policy.get("on_divergence"));
     if on_divergence.is_none_or(|policy| policy.as_str() == Some("fail")) {
-        let policy = if can_truncate { "truncate" } else { "recreate" };
         out.push_str(&format!(
-            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and \
+            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{suggested_policy}\" and \
              fence_standby = true. Without them only this\n# direction recovers from a failover. \
              Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
         ));
@@ -180,7 +182,8 @@ fn header(name: &str, forth: &Table, back: &str, can_truncate: bool) -> String {
     out
 }
 
-/// This way back is no pair, and must not delete the originals: only they have the older records.
+/// The way back of a mirror with `mirror.topics.start`. It gets no pair and no policy, because it
+/// must not delete the originals: only they have the older records.
 fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
     let mut topics = take_table(&mut mirror, "topics");
     topics.remove("start");
@@ -195,7 +198,7 @@ fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String 
     )
 }
 
-/// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0
+/// Moves the listener and the HTTP port, so that both directions can run on one host. Port 0
 /// stays.
 fn move_ports(tables: &mut Table) {
     let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {

@@ -6,16 +6,26 @@ use std::sync::Arc;
 use truemirror_config::{NamePatterns, split_list};
 use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
+/// Why the value of `--topics` is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum TopicListError {
+    #[error("an empty name")]
+    EmptyName,
+    /// The message of the parser for regular expressions.
+    #[error("{0}")]
+    BadPattern(String),
+}
+
 /// Checks the value of one `--topics`.
-pub fn topic_list(text: &str) -> Result<String, String> {
+pub fn topic_list(text: &str) -> Result<String, TopicListError> {
     for part in split_list(text) {
         if part.is_empty() {
-            return Err("an empty name".to_owned());
+            return Err(TopicListError::EmptyName);
         }
         if !is_name(part) {
             NamePatterns::default()
                 .push(part)
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| TopicListError::BadPattern(error.to_string()))?;
         }
     }
     Ok(text.to_owned())
@@ -44,21 +54,34 @@ pub struct Selection {
 }
 
 impl Selection {
-    pub fn new(topics: &[String], all: bool) -> Self {
+    /// The topics of these lists, which [`topic_list`] has accepted.
+    pub fn of(lists: &[String]) -> Self {
         let mut selection = Self::default();
-        for text in topics.iter().flat_map(|list| split_list(list)) {
+        for text in lists.iter().flat_map(|list| split_list(list)) {
             if is_name(text) {
                 selection.names.push(Arc::from(text));
             } else {
-                // Checked by clap already.
+                // `topic_list` has compiled this pattern before, so there is no error.
                 selection.patterns.push(text).ok();
             }
         }
         selection.name_set = selection.names.iter().cloned().collect();
-        if all {
-            selection.patterns.push(ALL_TOPICS).ok();
-        }
         selection
+    }
+
+    /// Like [`Self::of`], but without a list all topics are selected.
+    pub fn of_or_all(lists: &[String]) -> Self {
+        let selection = Self::of(lists);
+        if lists.is_empty() {
+            selection.with_all_topics()
+        } else {
+            selection
+        }
+    }
+
+    pub fn with_all_topics(mut self) -> Self {
+        self.patterns.push(ALL_TOPICS).ok();
+        self
     }
 
     /// The selection as expressions for `mirror.topics.include`.
@@ -75,12 +98,12 @@ impl Selection {
     }
 
     /// True if the topic `name` is selected.
-    pub fn means(&self, name: &str) -> bool {
+    pub fn contains(&self, name: &str) -> bool {
         self.name_set.contains(name) || self.patterns.matches(name)
     }
 
     /// The patterns for a message.
-    pub fn texts(&self) -> String {
+    pub fn quoted_patterns(&self) -> String {
         let quoted: Vec<String> = self
             .patterns
             .texts()
@@ -100,7 +123,7 @@ mod tests {
 
     #[test]
     fn names_mean_themselves_and_patterns_whole_names() {
-        let selection = Selection::new(&texts(&["a.b", "x-.*"]), false);
+        let selection = Selection::of(&texts(&["a.b", "x-.*"]));
         for (name, wanted) in [
             ("a.b", true),
             ("a-b", false),
@@ -108,10 +131,10 @@ mod tests {
             ("x-1", true),
             ("yx-1", false),
         ] {
-            assert_eq!(selection.means(name), wanted, "{name}");
+            assert_eq!(selection.contains(name), wanted, "{name}");
         }
-        assert_eq!(selection.texts(), "\"x-.*\"");
-        assert!(Selection::new(&[], true).means("anything"));
+        assert_eq!(selection.quoted_patterns(), "\"x-.*\"");
+        assert!(Selection::of_or_all(&[]).contains("anything"));
         for bad in ["", "a,", "(", "a)|(b"] {
             assert!(topic_list(bad).is_err(), "{bad}");
         }

@@ -23,7 +23,8 @@ use super::report::{DrillReport, Loss};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The job for the ACL retries a passing error within this time.
+/// The job that creates the ACL retries a temporary error within this time, so only an error that
+/// lasts longer fails the drill.
 const JOB_RETRY: Duration = Duration::from_secs(7);
 
 /// Records at the source before the mirror begins.
@@ -57,15 +58,15 @@ pub(super) async fn fail_over(
     report: &mut DrillReport,
 ) -> Result<(), StepError> {
     let tasks = TaskTracker::new();
-    let work = until_mirrored(canary, listener, &tasks);
+    let work = wait_until_mirrored(canary, listener, &tasks);
     let connection = step(report, "mirror the topic to the destination", work).await?;
 
     if canary.copies_groups {
-        let work = until_group_is_copied(canary);
+        let work = wait_until_group_is_copied(canary);
         step(report, "copy the offset of the group", work).await?;
     }
     if canary.denies_writes {
-        let work = until_denied(&connection, canary);
+        let work = wait_until_denied(&connection, canary);
         step(report, "deny writes to the copy", work).await?;
     }
 
@@ -129,7 +130,7 @@ async fn fill_source(canary: &Canary) -> StepResult<()> {
 }
 
 /// Connects to the drill's truemirror, and waits until it has copied the first records.
-async fn until_mirrored(
+async fn wait_until_mirrored(
     canary: &Canary,
     listener: &Address,
     tasks: &TaskTracker,
@@ -143,7 +144,7 @@ async fn until_mirrored(
         }
     };
 
-    until_state(
+    wait_for_state(
         &connection,
         canary,
         PartitionState::Mirroring,
@@ -153,7 +154,7 @@ async fn until_mirrored(
     Ok((connection, String::new()))
 }
 
-async fn until_group_is_copied(canary: &Canary) -> StepResult<()> {
+async fn wait_until_group_is_copied(canary: &Canary) -> StepResult<()> {
     while canary.committed(&canary.destination).await? != GROUP_OFFSET {
         sleep(POLL_INTERVAL).await;
     }
@@ -175,7 +176,7 @@ async fn stop_mirror(connection: &Connection, canary: &Canary, source_end: i64) 
         return Err(StepError(format!("{} {message}", response.error_code)));
     }
 
-    until_state(connection, canary, PartitionState::Stopped, source_end).await?;
+    wait_for_state(connection, canary, PartitionState::Stopped, source_end).await?;
     // The drill is a super user, so its own write would not show the ACL.
     while canary.denies_writes && canary.is_denied().await? {
         sleep(POLL_INTERVAL).await;
@@ -200,9 +201,9 @@ async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> Ste
     };
     let records = canary.read(&canary.destination, from, copy_end).await?;
 
-    let fits =
+    let has_own_offset =
         |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
-    if let Some(other) = records.iter().find(|record| !fits(record)) {
+    if let Some(other) = records.iter().find(|record| !has_own_offset(record)) {
         return Err(StepError(format!(
             "offset {} has another record than at the source",
             other.offset
@@ -227,7 +228,7 @@ async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> Ste
 }
 
 /// Waits until the partition has this state and the copy this many records.
-async fn until_state(
+async fn wait_for_state(
     connection: &Connection,
     canary: &Canary,
     state: PartitionState,
@@ -258,7 +259,7 @@ async fn until_state(
 
 /// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the
 /// ACL.
-async fn until_denied(connection: &Connection, canary: &Canary) -> StepResult<()> {
+async fn wait_until_denied(connection: &Connection, canary: &Canary) -> StepResult<()> {
     let request = DescribeClusterMirrorsRequest::default();
     let mut failing_since = None;
 
@@ -281,21 +282,22 @@ async fn until_denied(connection: &Connection, canary: &Canary) -> StepResult<()
 async fn measure_loss(canary: &Canary) -> Result<(i64, Loss), StepError> {
     let started_at = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;
-    let mut written: VecDeque<(i64, Instant)> = VecDeque::new();
+    // The end offset and the time of each write that the copy does not have yet.
+    let mut uncopied: VecDeque<(i64, Instant)> = VecDeque::new();
     let mut loss = Loss::default();
 
     loop {
         let end = writer.write(RECORDS_PER_WRITE).await?;
-        written.push_back((end, Instant::now()));
+        uncopied.push_back((end, Instant::now()));
 
-        let copied = canary.end(&canary.destination).await?;
-        while written.pop_front_if(|(end, _)| *end <= copied).is_some() {}
+        let copy_end = canary.end(&canary.destination).await?;
+        while uncopied.pop_front_if(|(end, _)| *end <= copy_end).is_some() {}
 
-        loss.records = loss.records.max(end.saturating_sub(copied));
-        let oldest = written
+        loss.records = loss.records.max(end.saturating_sub(copy_end));
+        let oldest_age = uncopied
             .front()
             .map_or(0.0, |(_, at)| at.elapsed().as_secs_f64());
-        loss.seconds = loss.seconds.max(oldest);
+        loss.seconds = loss.seconds.max(oldest_age);
 
         if started_at.elapsed() >= LOAD_DURATION {
             return Ok((end, loss));

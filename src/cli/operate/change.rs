@@ -55,15 +55,24 @@ impl Change {
     }
 
     /// The effect on a topic, as it is printed.
-    const fn effect(self, dry_run: bool) -> &'static str {
-        let (real, dry) = match self {
-            Self::Start => ("starting", "would be started"),
-            Self::Pause => ("pausing", "would be paused"),
-            Self::Resume => ("resuming", "would be resumed"),
-            Self::Stop => ("stopping", "would be stopped"),
-            Self::Recover => ("retrying", "would be retried"),
-        };
-        if dry_run { dry } else { real }
+    const fn effect(self) -> &'static str {
+        match self {
+            Self::Start => "starting",
+            Self::Pause => "pausing",
+            Self::Resume => "resuming",
+            Self::Stop => "stopping",
+            Self::Recover => "retrying",
+        }
+    }
+
+    const fn dry_run_effect(self) -> &'static str {
+        match self {
+            Self::Start => "would be started",
+            Self::Pause => "would be paused",
+            Self::Resume => "would be resumed",
+            Self::Stop => "would be stopped",
+            Self::Recover => "would be retried",
+        }
     }
 }
 
@@ -142,8 +151,19 @@ impl<'a> TopicCommand<'a> {
         Ok((resolved, Some(mirror.clone())))
     }
 
-    /// Sends the request. A start and a stop also send the patterns.
-    pub(super) async fn send(
+    /// Sends the command, as a dry run if the command line says so.
+    pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<Outcome, OperateError> {
+        self.send_request(names, self.dry_run).await
+    }
+
+    /// Asks what the command would do, whatever the command line says.
+    pub(super) async fn send_dry_run(&self, names: &[Arc<str>]) -> Result<Outcome, OperateError> {
+        let dry_run = true;
+        self.send_request(names, dry_run).await
+    }
+
+    /// A start and a stop also send the patterns.
+    async fn send_request(
         &self,
         names: &[Arc<str>],
         dry_run: bool,
@@ -219,7 +239,7 @@ impl<'a> TopicCommand<'a> {
     fn no_topic(&self) -> OperateError {
         OperateError::NoTopic {
             mirror: self.mirror.to_owned(),
-            patterns: self.selection.texts(),
+            patterns: self.selection.quoted_patterns(),
         }
     }
 
@@ -230,10 +250,10 @@ impl<'a> TopicCommand<'a> {
         }
 
         let mirror = self.mirror;
-        let effect = self.change.effect(true);
-        let found = counted(resolved.left_out.len(), "topic");
+        let effect = self.change.dry_run_effect();
+        let matching = counted(resolved.left_out.len(), "topic");
         let line =
-            format!("mirror {mirror}: nothing to do: {found} found, none of them {effect}\n");
+            format!("mirror {mirror}: nothing to do: {matching} found, none of them {effect}\n");
         print(&line)?;
         Ok(true)
     }
@@ -279,7 +299,7 @@ impl<'a> TopicCommand<'a> {
             };
             format!("{name}: {subject} {}\n", self.acknowledgement())
         } else if topic.error_code.is_none() {
-            format!("{name}: {}\n", self.change.effect(self.dry_run))
+            format!("{name}: {}\n", self.effect())
         } else {
             format!("{name}: REFUSED: {}\n", refusal(topic.error_code, message))
         }
@@ -287,7 +307,7 @@ impl<'a> TopicCommand<'a> {
 
     /// The acknowledged topics are among the accepted ones.
     fn summary(&self, accepted: usize, acknowledged: usize) -> String {
-        let effect = self.change.effect(self.dry_run);
+        let effect = self.effect();
         let acknowledgement = self.acknowledgement();
         let changed = counted(accepted.saturating_sub(acknowledged), "topic");
         if acknowledged == 0 {
@@ -296,6 +316,14 @@ impl<'a> TopicCommand<'a> {
             format!("{} {acknowledgement}", counted(acknowledged, "topic"))
         } else {
             format!("{changed} {effect}, {acknowledged} {acknowledgement}")
+        }
+    }
+
+    const fn effect(&self) -> &'static str {
+        if self.dry_run {
+            self.change.dry_run_effect()
+        } else {
+            self.change.effect()
         }
     }
 

@@ -17,9 +17,12 @@ impl TopicCommand<'_> {
     /// Starts, resumes or recovers topics; true if no topic was refused.
     pub(super) async fn run_confirmed(&self, flags: RemovalFlags) -> Result<bool, OperateError> {
         let (resolved, _) = self.resolve().await?;
-        let (outcome, removals) = if self.change == Change::Start || !resolved.topics.is_empty() {
+
+        // The server resolves the patterns of a start, so a start is also sent without names.
+        let has_work = self.change == Change::Start || !resolved.topics.is_empty();
+        let (outcome, removals) = if has_work {
             let removals = self.confirm_removals(&resolved.topics, flags).await?;
-            (self.send(&resolved.topics, self.dry_run).await?, removals)
+            (self.send(&resolved.topics).await?, removals)
         } else if flags.json && !resolved.left_out.is_empty() {
             (Outcome::default(), MirrorRemovals::default())
         } else {
@@ -52,7 +55,7 @@ impl TopicCommand<'_> {
             return Ok(MirrorRemovals::default());
         };
 
-        let outcome = self.send(topics, true).await?;
+        let outcome = self.send_dry_run(topics).await?;
         // A dry run that was refused as a whole would hide the removals.
         outcome.accepted_count(self.mirror)?;
         let accepted = outcome
@@ -63,7 +66,8 @@ impl TopicCommand<'_> {
 
         let removals = previewer.removals(&names).await;
         let text = removal_text(&removals, self.dry_run);
-        if !text.is_empty() && !self.dry_run && !flags.yes && io::stdin().is_terminal() {
+        let needs_consent = !text.is_empty() && !self.dry_run && !flags.yes;
+        if needs_consent && io::stdin().is_terminal() {
             confirm(&format!("{text}\nType yes to go on: "))?;
         } else if !flags.json {
             print(&text)?;

@@ -2,6 +2,7 @@
 //! change anything.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use truemirror_domain::failover::epochs::time;
@@ -13,8 +14,7 @@ use truemirror_wire::mirror_rpc::{
 
 use super::server::{Server, ServerArgs};
 
-/// Names in one line.
-const NAMED: usize = 20;
+const NAMES_PER_LINE: usize = 20;
 
 /// The partitions of the selected topics, or the line that says why they are unknown.
 async fn fetch(
@@ -43,7 +43,7 @@ async fn fetch(
     }
 
     let mut partitions = forecast.partitions;
-    partitions.retain(|partition| selection.means(&partition.topic_name));
+    partitions.retain(|partition| selection.contains(&partition.topic_name));
     Ok(partitions)
 }
 
@@ -88,44 +88,76 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
     )
 }
 
-/// One line for each topic and reason that keeps running consumers from going on exactly.
-fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
-    let mut inexact: BTreeMap<(&str, String), Vec<&EpochForecastPartition>> = BTreeMap::new();
-    for partition in partitions {
-        let reason = match (&partition.obstacle, partition.repeated_offsets) {
-            (Some(obstacle), _) => format!(
+/// Why the running consumers of a partition may not go on at the right record. The order is that
+/// of the printed lines.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Inexact<'p> {
+    /// The leader has not shown the epochs of the copy.
+    EpochsUnknown,
+    CannotRise {
+        obstacle: &'p str,
+    },
+    /// Copied records have a higher epoch than at the source.
+    Repeats,
+}
+
+impl<'p> Inexact<'p> {
+    fn of(partition: &'p EpochForecastPartition) -> Option<Self> {
+        if let Some(obstacle) = &partition.obstacle {
+            return Some(Self::CannotRise { obstacle });
+        }
+        match partition.repeated_offsets {
+            ..0 => Some(Self::EpochsUnknown),
+            0 => None,
+            1.. => Some(Self::Repeats),
+        }
+    }
+}
+
+impl fmt::Display for Inexact<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::EpochsUnknown => f.write_str(
+                "running consumers may repeat records: the leader did not show the epochs of the \
+                 copy",
+            ),
+            Self::CannotRise { obstacle } => write!(
+                f,
                 "running consumers may skip or repeat records, because the epoch cannot rise: \
                  {obstacle}"
             ),
-            (None, 0) => continue,
-            (None, 1..) => "running consumers would repeat records, because copied records have a \
-                            higher epoch than at the source"
-                .to_owned(),
-            (None, _) => "running consumers may repeat records: the leader did not show the \
-                          epochs of the copy"
-                .to_owned(),
+            Self::Repeats => f.write_str(
+                "running consumers would repeat records, because copied records have a higher \
+                 epoch than at the source",
+            ),
+        }
+    }
+}
+
+/// One line for each topic and reason that keeps running consumers from going on exactly.
+fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
+    let mut names_by_reason: BTreeMap<(&str, Inexact<'_>), Vec<String>> = BTreeMap::new();
+    for partition in partitions {
+        let Some(reason) = Inexact::of(partition) else {
+            continue;
         };
-        inexact
+        let index = partition.partition_index;
+        let name = if reason == Inexact::Repeats {
+            format!("{index} ({} offsets)", partition.repeated_offsets)
+        } else {
+            index.to_string()
+        };
+        names_by_reason
             .entry((&*partition.topic_name, reason))
             .or_default()
-            .push(partition);
+            .push(name);
     }
 
     let mut lines = Vec::new();
-    for ((topic, reason), partitions) in inexact {
-        let name = |partition: &&EpochForecastPartition| match (
-            &partition.obstacle,
-            partition.repeated_offsets,
-        ) {
-            (None, offsets @ 1..) => format!("{} ({offsets} offsets)", partition.partition_index),
-            _ => partition.partition_index.to_string(),
-        };
-        let names: Vec<String> = partitions.iter().map(name).collect();
+    for ((topic, reason), names) in names_by_reason {
         let plural = if names.len() == 1 { "" } else { "s" };
-        lines.push(format!(
-            "{topic}, partition{plural} {}: {reason}",
-            abridged(&names, NAMED)
-        ));
+        let names = abridged(&names, NAMES_PER_LINE);
+        lines.push(format!("{topic}, partition{plural} {names}: {reason}"));
     }
     lines
 }
@@ -141,7 +173,7 @@ pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
         format!(
             "--raise-epochs has no effect on {}: an earlier stop had no such flag, or a process \
              has an older version. Restart the consumers after the stop\n",
-            abridged(&names, NAMED)
+            abridged(&names, NAMES_PER_LINE)
         )
     })
 }

@@ -68,7 +68,7 @@ fn selected_findings(report: Report, mirror: &str, selection: &Selection) -> Vec
             }
 
             if finding.topics.is_empty()
-                || finding.topics.iter().any(|topic| selection.means(topic))
+                || finding.topics.iter().any(|topic| selection.contains(topic))
             {
                 selected.push(finding);
             }
@@ -103,7 +103,7 @@ pub(super) async fn of_switch(
         .filter(|verdict| verdict.destination.answers == Some(true));
     let topics = own.iter().flat_map(|verdict| &verdict.topics);
     let due: BTreeSet<_> = topics
-        .filter(|topic| selection.means(topic))
+        .filter(|topic| selection.contains(topic))
         .map(|topic| topic.as_str().into())
         .collect();
     let is_source_active =

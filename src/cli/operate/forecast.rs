@@ -87,10 +87,10 @@ pub(super) async fn fetch(
 
     let mirror = find_mirror(&gathered, name)?.clone();
     let mut topics = mirror.topics.iter();
-    if !topics.any(|topic| selection.means(&topic.topic_name)) {
+    if !topics.any(|topic| selection.contains(&topic.topic_name)) {
         return Err(OperateError::NoTopic {
             mirror: name.to_owned(),
-            patterns: selection.texts(),
+            patterns: selection.quoted_patterns(),
         });
     }
     Ok(Forecast { mirror, forecast })
@@ -156,7 +156,7 @@ impl Forecast {
     /// The losses of the topics in `selection` that are not stopped.
     pub(super) fn losses(&self, selection: &Selection) -> Losses<'_> {
         let forecast = self.forecast.as_ref();
-        let rows = rows(&self.mirror, forecast, |topic| selection.means(topic));
+        let rows = rows(&self.mirror, forecast, |topic| selection.contains(topic));
         Losses { rows, forecast }
     }
 }

@@ -161,6 +161,12 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
         let partition = row.partition;
         let reason = partition.error_message.as_deref().map(reason_text::decode);
         let reason = reason.as_ref();
+        let held_configs = row
+            .topic
+            .held_configs
+            .iter()
+            .map(|config| (&*config.name, config.restored_value.as_deref()));
+
         PartitionJson {
             mirror: &row.mirror.mirror_name,
             topic: &row.topic.topic_name,
@@ -183,12 +189,7 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
             last_verified_seconds: seconds(partition.last_verified_ms),
             desired_state: desired_state_name(row.topic.desired_state),
             source_reachable: row.mirror.source_reachable,
-            held_configs: row
-                .topic
-                .held_configs
-                .iter()
-                .map(|config| (&*config.name, config.restored_value.as_deref()))
-                .collect(),
+            held_configs: held_configs.collect(),
             write_denied: row.topic.write_denied,
             write_fence: row.mirror.write_fence.as_deref(),
             rescue_topic: row.topic.rescue_topic.as_deref(),

@@ -92,8 +92,8 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
         find_mirror(&gathered, mirror)?;
     }
 
-    let selection = Selection::new(&flags.topics, flags.topics.is_empty());
-    let rows = show::rows(&gathered, flags.failed, |topic| selection.means(topic));
+    let selection = Selection::of_or_all(&flags.topics);
+    let rows = show::rows(&gathered, flags.failed, |topic| selection.contains(topic));
 
     if flags.json {
         for unresponsive in &gathered.unresponsive {
@@ -136,7 +136,7 @@ pub async fn pause(target: &Target, flags: &ChangeFlags) -> Result<bool, Operate
         return command.print_nothing_to_do(&resolved);
     }
 
-    let outcome = command.send(&resolved.topics, command.dry_run).await?;
+    let outcome = command.send(&resolved.topics).await?;
     command.print_outcome(&outcome)
 }
 

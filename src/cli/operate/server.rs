@@ -279,29 +279,31 @@ impl Server {
     {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let response = self.connection.call(request, left).await;
-            let response = response.map_err(|source| {
-                let server = self.address.clone();
-                match source {
-                    RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
-                    // The operator has waited for all attempts.
-                    RequestError::TimedOut { api, .. } => OperateError::Request {
-                        server,
-                        source: RequestError::TimedOut {
-                            api,
-                            after: self.timeout,
-                        },
-                    },
-                    source => OperateError::Request { server, source },
-                }
-            })?;
-            if !response.error_code().is_of_coordinator()
-                || Instant::now() + RETRY_PAUSE >= deadline
-            {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let response = self.connection.call(request, time_left).await;
+            let response = response.map_err(|source| self.request_error(source))?;
+
+            let is_too_late_to_retry = || Instant::now() + RETRY_PAUSE >= deadline;
+            if !response.error_code().is_of_coordinator() || is_too_late_to_retry() {
                 return Ok(response);
             }
             sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn request_error(&self, source: RequestError) -> OperateError {
+        let server = self.address.clone();
+        match source {
+            RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
+            // The last attempt had only the rest of the time, but the operator has waited for all.
+            RequestError::TimedOut { api, .. } => OperateError::Request {
+                server,
+                source: RequestError::TimedOut {
+                    api,
+                    after: self.timeout,
+                },
+            },
+            source => OperateError::Request { server, source },
         }
     }
 }

@@ -50,7 +50,7 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<bool, OperateErr
     let losses = command.request_losses().await;
     eprint(&findings::warnings(&losses))?;
 
-    let all_accepted = command.stop(flags.yes, flags.wait).await?;
+    let all_accepted = command.stop(flags).await?;
 
     let may_leave_topics_behind = losses.iter().any(|loss| !loss.topics.is_empty());
     if !command.dry_run && may_leave_topics_behind {
@@ -100,7 +100,7 @@ impl TopicCommand<'_> {
 
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds
     /// the newest topics of the source.
-    async fn stop(&self, has_consent: bool, wait: bool) -> Result<bool, OperateError> {
+    async fn stop(&self, flags: &StopFlags) -> Result<bool, OperateError> {
         let (resolved, described) = self.resolve().await?;
         if self.raise_epochs && !self.dry_run {
             let text = Box::pin(epochs::warnings(self.server, self.mirror, &self.selection)).await;
@@ -108,20 +108,20 @@ impl TopicCommand<'_> {
         }
 
         if !self.dry_run {
-            if has_consent {
+            if flags.yes {
                 warn_of_halted_topics(described.as_ref(), &resolved)?;
             } else {
                 self.ask_for_consent(&resolved).await?;
             }
         }
 
-        let mut outcome = self.send(&resolved.topics, self.dry_run).await?;
+        let mut outcome = self.send(&resolved.topics).await?;
         outcome
             .topics
             .retain(|topic| !resolved.is_left_out(&topic.name));
         if outcome.is_empty() {
             self.print_nothing_to_do(&resolved)?;
-            return self.wait_for(wait, resolved.left_out).await;
+            return self.wait_if_asked(flags, resolved.left_out).await;
         }
 
         let all_accepted = self.print_outcome(&outcome)?;
@@ -142,7 +142,7 @@ impl TopicCommand<'_> {
 
         let mut stopped = resolved.left_out;
         stopped.extend(outcome.topics.into_iter().map(|topic| topic.name));
-        Ok(self.wait_for(wait, stopped).await? && all_accepted)
+        Ok(self.wait_if_asked(flags, stopped).await? && all_accepted)
     }
 
     /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair
@@ -150,7 +150,7 @@ impl TopicCommand<'_> {
     async fn ask_for_consent(&self, resolved: &Resolved) -> Result<(), OperateError> {
         let (mut topics, loss) = self.expected_loss(&resolved.topics).await;
         if topics.is_empty() {
-            let accepted = self.send(&[], true).await?.topics.into_iter();
+            let accepted = self.send_dry_run(&[]).await?.topics.into_iter();
             topics.extend(accepted.map(|topic| topic.name));
             topics.retain(|name| !resolved.is_left_out(name));
         }
@@ -167,10 +167,14 @@ impl TopicCommand<'_> {
         ))
     }
 
-    /// With `wait`: true if the topics become writable in time. The stops of earlier commands count
-    /// too.
-    async fn wait_for(&self, wait: bool, topics: Vec<Arc<str>>) -> Result<bool, OperateError> {
-        if !wait || topics.is_empty() {
+    /// With `--wait`: true if the topics become writable in time. The stops of earlier commands
+    /// count too.
+    async fn wait_if_asked(
+        &self,
+        flags: &StopFlags,
+        topics: Vec<Arc<str>>,
+    ) -> Result<bool, OperateError> {
+        if !flags.wait || topics.is_empty() {
             return Ok(true);
         }
         Box::pin(until_writable(self.server, self.mirror, topics)).await

@@ -58,7 +58,7 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
         }
 
         // This verdict has waived all obstacles, so the request must not begin a switch.
-        let result = command.send(true).await?;
+        let result = command.send(Request::DryRun).await?;
         if is_running(&result) {
             eprint(&findings::warnings(&verdict.findings))?;
             return command.announce_and_follow(&result, verdict.due).await;
@@ -81,6 +81,13 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 /// The id 0 means that the request has only checked, or has found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
+}
+
+/// What the server is asked to do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    DryRun,
+    Switch,
 }
 
 struct SwitchCommand<'a> {
@@ -107,7 +114,12 @@ impl SwitchCommand<'_> {
         }
 
         // A confirmation shows the result of a dry run.
-        let mut result = self.send(flags.dry_run || self.needs_consent()).await?;
+        let request = if flags.dry_run || self.needs_consent() {
+            Request::DryRun
+        } else {
+            Request::Switch
+        };
+        let mut result = self.send(request).await?;
         if !is_running(&result) && !result.topics.is_empty() {
             print(&self.dry_run_text(&result))?;
             if flags.raise_epochs {
@@ -131,7 +143,7 @@ impl SwitchCommand<'_> {
                 "\nThe copies become ordinary, writable topics, and their clients must move. Type \
                  yes to switch: ",
             )?;
-            result = self.send(false).await?;
+            result = self.send(Request::Switch).await?;
         }
 
         if is_running(&result) {
@@ -184,7 +196,7 @@ impl SwitchCommand<'_> {
 
         // The dry run has found nothing to ask about, and a pair must still record the command.
         if self.needs_consent() {
-            result = self.send(false).await?;
+            result = self.send(Request::Switch).await?;
             if is_running(&result) {
                 return self.announce_and_follow(&result, BTreeSet::new()).await;
             }
@@ -249,7 +261,7 @@ impl SwitchCommand<'_> {
 
     /// The request is that of a stop, but its topics stand only in the field of the switch. A
     /// process that does not know switches therefore stops nothing.
-    async fn send(&self, dry_run: bool) -> Result<SwitchResult, OperateError> {
+    async fn send(&self, kind: Request) -> Result<SwitchResult, OperateError> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
             patterns: self.selection.patterns.texts().map(Arc::from).collect(),
@@ -259,7 +271,7 @@ impl SwitchCommand<'_> {
         };
         let request = StopMirrorTopicsRequest {
             mirror_name: self.mirror.into(),
-            dry_run,
+            dry_run: kind == Request::DryRun,
             switch: SwitchOptionsFields::of(&options),
             ..StopMirrorTopicsRequest::default()
         };
@@ -283,7 +295,7 @@ impl SwitchCommand<'_> {
         if !is_running(&result) && result.topics.is_empty() && result.stopped.is_empty() {
             return Err(OperateError::NoTopic {
                 mirror: self.mirror.to_owned(),
-                patterns: self.selection.texts(),
+                patterns: self.selection.quoted_patterns(),
             });
         }
         Ok(result)

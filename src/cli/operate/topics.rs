@@ -23,7 +23,12 @@ pub struct TopicArgs {
 
 impl TopicArgs {
     pub(super) fn selection(&self) -> Selection {
-        Selection::new(&self.topics, self.all)
+        let selection = Selection::of(&self.topics);
+        if self.all {
+            selection.with_all_topics()
+        } else {
+            selection
+        }
     }
 
     pub(crate) const fn select_all_unless_named(&mut self) {
@@ -103,7 +108,7 @@ mod tests {
         };
         let paused = |topic: &DescribedMirrorTopic| topic.desired_state == 4;
         let resolved = |list: &[&str]| {
-            let found = resolve(&Selection::new(&texts(list), false), Some(&mirror), paused);
+            let found = resolve(&Selection::of(&texts(list)), Some(&mirror), paused);
             (found.topics.join(" "), found.left_out.join(" "))
         };
         assert_eq!(resolved(&["[a-z]"]), ("b c".into(), "a".into()));

@@ -144,7 +144,7 @@ async fn verify_mirror(
     let connection = &config.destination.connection;
     let source = Cluster::new(Endpoint::source(config, mirror).options())?;
     check_clusters(mirror, &source, destination).await?;
-    let selection = Selection::new(&args.topics, args.topics.is_empty());
+    let selection = Selection::of_or_all(&args.topics);
 
     let options = VerifyOptions {
         last: args.last,
@@ -164,7 +164,7 @@ async fn verify_mirror(
     }
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
         .with_origins(&upstream, destination);
-    let is_selected = |name: &str| selector.selects_name(name) && selection.means(name);
+    let is_selected = |name: &str| selector.selects_name(name) && selection.contains(name);
 
     let earlier = Earlier {
         mirror: &mirror.name.as_str().into(),

@@ -39,12 +39,12 @@ pub(super) const fn flag(side: Side) -> &'static str {
     }
 }
 
-/// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the
-/// defaults of the prompts.
+/// Detects the security protocol of the cluster, and prompts for each missing key. `previous_keys`
+/// has the defaults of the prompts.
 pub(super) async fn detect(
     side: Side,
     given: &Given,
-    like: &Keys,
+    previous_keys: &Keys,
     prompt: Option<&Prompt>,
     files: &mut Files,
 ) -> Result<Detected, InitError> {
@@ -123,7 +123,7 @@ pub(super) async fn detect(
         } else if let Some(setting) = missing_setting {
             let mut missing = Missing {
                 side,
-                like,
+                previous_keys,
                 keys: &mut keys,
                 prompt,
                 files,
@@ -146,7 +146,7 @@ fn adapt_login(keys: &mut Keys, missing_setting: Option<MissingSetting>) -> bool
             keys.set("sasl_mechanism", name);
             true
         }
-        Some(MissingSetting::Login) if keys.is_open() && !keys.login => {
+        Some(MissingSetting::Login) if keys.is_protocol_unknown() && !keys.login => {
             keys.login = true;
             // The keys may be there, with another protocol in mind.
             keys.get("username").is_some()

@@ -11,14 +11,14 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_preflight::plan::{Action, Row, plan};
 use truemirror_terminal::output::counted;
 
-use super::text::{Detected, Draft, shortened, usual};
+use super::text::{Detected, Draft, shortened, user_topics};
 use super::{InitError, print};
 
 /// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The most topics that get a line of their own.
-const EXPLAINED: usize = 10;
+const EXPLAINED_TOPICS: usize = 10;
 
 /// Prints the fate of the existing copies of one mirror.
 pub(super) async fn report(
@@ -27,12 +27,12 @@ pub(super) async fn report(
     draft: &Draft,
     destination: &Detected,
 ) -> Result<(), InitError> {
-    let copies = names(mirror, draft);
+    let copies = copy_names(mirror, draft);
     report_dropped(mirror, draft, &copies)?;
 
     let exists = |name: &str| destination.metadata.topics.contains_key(name);
     let names = copies.iter().map(|name| &**name);
-    let same: Vec<&str> = names.clone().filter(|name| exists(name)).collect();
+    let same_names: Vec<&str> = names.clone().filter(|name| exists(name)).collect();
     let mut renamed = Vec::new();
     if let Some(prefix) = &draft.prefix {
         let old_names = names.map(|name| format!("{prefix}{name}"));
@@ -41,15 +41,15 @@ pub(super) async fn report(
 
     print(&format!("existing copies of mirror {}:\n", mirror.name))?;
     let mut lines = Vec::new();
-    if !same.is_empty() {
-        let topics = counted(same.len(), "topic");
+    if !same_names.is_empty() {
+        let topics = counted(same_names.len(), "topic");
         print(&format!(
             "  comparing {topics} with the source, for at most {} s\n",
             COMPARISON_TIMEOUT.as_secs()
         ))?;
         let planned = timeout(COMPARISON_TIMEOUT, plan(config, Some(mirror.name.as_str()))).await;
         match planned {
-            Ok(Ok(planned)) => lines = verdicts(&same, &planned.rows),
+            Ok(Ok(planned)) => lines = verdicts(&same_names, &planned.rows),
             Ok(Err(_)) | Err(_) => lines.push(
                 "the comparison takes longer: truemirror plan shows which topics continue"
                     .to_owned(),
@@ -117,10 +117,10 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
         .iter()
         .find(|row| ["source", "destination"].contains(&row.what));
     for &topic in topics {
-        let mut own = rows
+        let mut rows_of_topic = rows
             .iter()
             .filter(|row| row.name == topic && ["topic", "existing topic"].contains(&row.what));
-        match own.next().or(silent) {
+        match rows_of_topic.next().or(silent) {
             Some(row) if row.action == Action::Refused => {
                 others.push(format!("{topic} cannot be continued: {}", row.remark))
             }
@@ -139,8 +139,8 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
     if !continued.is_empty() {
         lines.push(format!("can be continued: {}", shortened(&continued)));
     }
-    let more = others.len().saturating_sub(EXPLAINED);
-    lines.extend(others.into_iter().take(EXPLAINED));
+    let more = others.len().saturating_sub(EXPLAINED_TOPICS);
+    lines.extend(others.into_iter().take(EXPLAINED_TOPICS));
     if more > 0 {
         lines.push(format!("truemirror plan shows {more} more"));
     }
@@ -148,10 +148,10 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
 }
 
 /// The names that the topics of a mirror have at the destination.
-pub(super) fn names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
+pub(super) fn copy_names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
     let filter = &mirror.topics.filter;
     let selector = TopicSelector::new(&mirror.name, filter);
-    usual(&draft.source.metadata)
+    user_topics(&draft.source.metadata)
         .into_keys()
         .map(|name| filter.prefix.copy(name))
         .filter(|name| selector.selects_name(name))
@@ -164,7 +164,7 @@ pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), Ini
         .mirrors
         .iter()
         .zip(drafts)
-        .map(|(mirror, draft)| (&mirror.name, names(mirror, draft)))
+        .map(|(mirror, draft)| (&mirror.name, copy_names(mirror, draft)))
         .collect();
 
     for (name, topics) in &by_mirror {

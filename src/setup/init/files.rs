@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const FOR_ALL: u32 = 0o644;
 const FOR_THE_OWNER: u32 = 0o600;
 
-/// The configuration file to be, and the password files beside it.
+/// The configuration file that `init` will write, and the password files beside it.
 pub(super) struct Files {
     /// The configuration.
     pub(super) config: PathBuf,
@@ -41,7 +41,7 @@ impl Files {
     }
 
     /// The path of a password file, such as `truemirror.source-password`.
-    pub(super) fn place(&self, name: &str) -> PathBuf {
+    pub(super) fn password_path(&self, name: &str) -> PathBuf {
         self.config.with_extension(name)
     }
 
@@ -133,7 +133,7 @@ mod tests {
         };
 
         let mut files = Files::beside(&config).unwrap();
-        let place = files.place("source-password");
+        let place = files.password_path("source-password");
         files.write_password(&place, "first").unwrap();
         assert!(!files.is_foreign(&place));
         files.write_password(&place, "second").unwrap();

@@ -13,11 +13,11 @@ use super::files::Files;
 use super::prompt::Prompt;
 use super::request::{Request, Requested};
 use super::security::Keys;
-use super::text::{Detected, Draft, Settings, shortened, usual};
+use super::text::{Detected, Draft, Settings, shortened, user_topics};
 use super::{InitError, old_copies, print};
 
 /// The default name of the mirror.
-const USUAL_NAME: &str = "source-to-destination";
+const DEFAULT_NAME: &str = "source-to-destination";
 
 const WAY_BACK: &str = "Do you want to switch back later? truemirror then runs at both clusters.";
 
@@ -63,18 +63,18 @@ pub(super) async fn detect_clusters(
     files: &mut Files,
 ) -> Result<(Vec<Detected>, Detected), InitError> {
     let mut sources = Vec::new();
-    let mut like = Keys::default();
+    let mut previous_keys = Keys::default();
     for mirror in &request.mirrors {
-        let source = detect(Side::Source, &mirror.source, &like, prompt, files).await?;
+        let source = detect(Side::Source, &mirror.source, &previous_keys, prompt, files).await?;
         if let Some(why) = source.why_no_topics() {
             print(&format!("  {why}\n"))?;
         }
-        like = source.keys.clone();
+        previous_keys = source.keys.clone();
         sources.push(source);
     }
 
     let given = &request.destination;
-    let mut destination = detect(Side::Destination, given, &like, prompt, files).await?;
+    let mut destination = detect(Side::Destination, given, &previous_keys, prompt, files).await?;
     while let Some(id) = destination.metadata.cluster_id.clone()
         && sources
             .iter()
@@ -91,7 +91,14 @@ pub(super) async fn detect_clusters(
             servers: Servers::default(),
             keys: given.keys.clone(),
         };
-        destination = detect(Side::Destination, &given, &like, Some(prompt), files).await?;
+        destination = detect(
+            Side::Destination,
+            &given,
+            &previous_keys,
+            Some(prompt),
+            files,
+        )
+        .await?;
     }
 
     Ok((sources, destination))
@@ -153,11 +160,11 @@ pub(super) fn draft(
 
 fn choose_mirror_name(prompt: Option<&Prompt>) -> Result<String, StdinError> {
     let Some(prompt) = prompt else {
-        return Ok(USUAL_NAME.to_owned());
+        return Ok(DEFAULT_NAME.to_owned());
     };
 
     let question = "Name of the mirror, for commands and metrics";
-    prompt.read(question, Some(USUAL_NAME), |name| {
+    prompt.read(question, Some(DEFAULT_NAME), |name| {
         if is_topic_name(name) {
             Ok(name.to_owned())
         } else {
@@ -176,7 +183,7 @@ fn choose_topics(
         return Ok(given.to_vec());
     }
 
-    let names: Vec<&str> = usual(source).into_keys().collect();
+    let names: Vec<&str> = user_topics(source).into_keys().collect();
     let all_topics = || names.iter().map(|name| literal(name)).collect();
     let Some(prompt) = prompt else {
         return if names.is_empty() {
@@ -200,8 +207,8 @@ fn choose_topics(
             if Some(answer) == default.as_deref() {
                 return Ok(all_topics());
             }
-            let list = topic_list(answer)?;
-            Ok(Selection::new(&[list], false).included())
+            let list = topic_list(answer).map_err(|error| error.to_string())?;
+            Ok(Selection::of(&[list]).included())
         },
     )?;
     Ok(chosen)

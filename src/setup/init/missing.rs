@@ -15,7 +15,7 @@ use super::{InitError, may_replace};
 pub(super) struct Missing<'a> {
     pub(super) side: Side,
     /// The defaults of the prompts.
-    pub(super) like: &'a Keys,
+    pub(super) previous_keys: &'a Keys,
     pub(super) keys: &'a mut Keys,
     pub(super) prompt: &'a Prompt,
     pub(super) files: &'a mut Files,
@@ -27,43 +27,43 @@ impl Missing<'_> {
         let side = self.side;
         match missing_setting {
             MissingSetting::Tls => self.keys.tls = true,
-            MissingSetting::Authority => self.authority()?,
-            MissingSetting::Certificate => self.certificate()?,
-            MissingSetting::KeyPassword => self.key_password()?,
+            MissingSetting::Authority => self.ask_for_authority()?,
+            MissingSetting::Certificate => self.ask_for_certificate()?,
+            MissingSetting::KeyPassword => self.ask_for_key_password()?,
             // The broker has not looked at the user and the password yet.
             MissingSetting::Mechanism(name) if self.keys.get("username").is_some() => {
                 self.keys.set("sasl_mechanism", name);
-                self.mechanism()?;
+                self.ask_for_mechanism()?;
             }
             MissingSetting::Login | MissingSetting::Mechanism(_) => {
-                self.mechanism()?;
+                self.ask_for_mechanism()?;
                 let question = format!("User at the {side}");
-                let known = self.known(&["username"]);
-                self.read(
+                let default = self.earlier_answer(&["username"]);
+                self.ask_for_key(
                     "username",
                     &question,
-                    known.as_deref().or(Some("truemirror")),
+                    default.as_deref().or(Some("truemirror")),
                 )?;
-                self.password("password_file", "Password", &format!("{side}-password"))?;
+                self.ask_for_password("password_file", "Password", &format!("{side}-password"))?;
             }
         }
         Ok(())
     }
 
-    fn authority(&mut self) -> Result<(), InitError> {
+    fn ask_for_authority(&mut self) -> Result<(), InitError> {
         let side = self.side;
         let question =
             format!("File with the authority of the {side}'s certificates (PEM), or a trust store");
-        let known = self.known(&["ca_file", "truststore_file"]);
+        let default = self.earlier_answer(&["ca_file", "truststore_file"]);
         self.keys.remove(&["ca_file", "truststore_"]);
-        let file = self.read("ca_file", &question, known.as_deref())?;
+        let file = self.ask_for_key("ca_file", &question, default.as_deref())?;
 
         // The certificates in a JKS store are not encrypted.
         if store_of(&file) == Some(Store::Pkcs12) {
             self.keys.remove(&["ca_file"]);
             self.keys.set("truststore_file", &file);
             let name = format!("{side}-truststore-password");
-            self.password(
+            self.ask_for_password(
                 "truststore_password_file",
                 "Password of the trust store",
                 &name,
@@ -72,55 +72,59 @@ impl Missing<'_> {
         Ok(())
     }
 
-    fn certificate(&mut self) -> Result<(), InitError> {
-        let known = self.known(&["cert_file", "keystore_file"]);
+    fn ask_for_certificate(&mut self) -> Result<(), InitError> {
+        let default = self.earlier_answer(&["cert_file", "keystore_file"]);
         self.keys
             .remove(&["cert_file", "keystore_", "key_password_"]);
         let question = "File with our certificate (PEM), or a key store";
-        let file = self.read("cert_file", question, known.as_deref())?;
+        let file = self.ask_for_key("cert_file", question, default.as_deref())?;
 
         if store_of(&file).is_some() {
             self.keys.remove(&["cert_file", "key_file"]);
             self.keys.set("keystore_file", &file);
             let name = format!("{}-keystore-password", self.side);
-            return self.password("keystore_password_file", "Password of the key store", &name);
+            return self.ask_for_password(
+                "keystore_password_file",
+                "Password of the key store",
+                &name,
+            );
         }
 
-        let known = self.known(&["key_file"]);
-        let key = self.read("key_file", "File with its key (PEM)", known.as_deref())?;
+        let default = self.earlier_answer(&["key_file"]);
+        let key = self.ask_for_key("key_file", "File with its key (PEM)", default.as_deref())?;
         if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
-            self.key_password()?;
+            self.ask_for_key_password()?;
         }
         Ok(())
     }
 
-    fn key_password(&mut self) -> Result<(), InitError> {
+    fn ask_for_key_password(&mut self) -> Result<(), InitError> {
         let name = format!("{}-key-password", self.side);
-        self.password("key_password_file", "Password of the key", &name)
+        self.ask_for_password("key_password_file", "Password of the key", &name)
     }
 
     /// The earlier answer for one of `keys`: of this cluster, or else of the other.
-    fn known(&self, keys: &[&str]) -> Option<String> {
-        let tables = [&*self.keys, self.like].into_iter();
+    fn earlier_answer(&self, keys: &[&str]) -> Option<String> {
+        let tables = [&*self.keys, self.previous_keys].into_iter();
         let mut answers =
             tables.flat_map(|table| keys.iter().filter_map(move |key| table.get(key)));
         answers.next().map(str::to_owned)
     }
 
-    fn mechanism(&mut self) -> Result<(), InitError> {
+    fn ask_for_mechanism(&mut self) -> Result<(), InitError> {
         const KEY: &str = "sasl_mechanism";
-        let known = [
+        let default = [
             self.keys.get(KEY),
-            self.like.get(KEY),
+            self.previous_keys.get(KEY),
             Some("SCRAM-SHA-512"),
         ];
-        let known = known
+        let default = default
             .into_iter()
             .flatten()
             .find(|name| MECHANISMS.contains(name));
 
         let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
-        let chosen = self.prompt.read(question, known, |answer| {
+        let chosen = self.prompt.read(question, default, |answer| {
             let mut names = MECHANISMS.into_iter();
             names
                 .find(|name| name.eq_ignore_ascii_case(answer))
@@ -137,13 +141,13 @@ impl Missing<'_> {
     }
 
     /// Prompts for the value of a key, and sets it.
-    fn read(
+    fn ask_for_key(
         &mut self,
         key: &str,
         question: &str,
-        known: Option<&str>,
+        default: Option<&str>,
     ) -> Result<String, InitError> {
-        let answer = self.prompt.read(question, known, |answer| {
+        let answer = self.prompt.read(question, default, |answer| {
             if answer.is_empty() {
                 return Err("an answer is needed".to_owned());
             }
@@ -157,23 +161,23 @@ impl Missing<'_> {
     }
 
     /// Stores a password in a file beside the configuration, and sets `key` to this file.
-    fn password(&mut self, key: &str, question: &str, name: &str) -> Result<(), InitError> {
-        let place = self.files.place(name);
+    fn ask_for_password(&mut self, key: &str, question: &str, name: &str) -> Result<(), InitError> {
+        let path = self.files.password_path(name);
         let password = self.prompt.password(question)?;
 
-        if self.files.is_foreign(&place) {
-            may_replace(&place, Some(self.prompt))?;
+        if self.files.is_foreign(&path) {
+            may_replace(&path, Some(self.prompt))?;
         }
-        let written = self.files.write_password(&place, &password);
+        let written = self.files.write_password(&path, &password);
         written.map_err(|source| InitError::Write {
-            path: place.clone(),
+            path: path.clone(),
             source,
         })?;
-        let stored = format!("  stored in {}", place.display());
+        let stored = format!("  stored in {}", path.display());
         self.prompt.show(&stored)?;
 
         self.keys.remove(&[&key.replace("_file", "_env")]);
-        self.keys.set(key, &place.to_string_lossy());
+        self.keys.set(key, &path.to_string_lossy());
         Ok(())
     }
 }

@@ -180,7 +180,7 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
 async fn report_mirrors(path: &Path, config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
     let path = path.display();
     for (mirror, draft) in config.mirrors.iter().zip(drafts) {
-        let topics = counted(copies::names(mirror, draft).len(), "topic");
+        let topics = counted(copies::copy_names(mirror, draft).len(), "topic");
         print(&format!("wrote {path}: mirror {}, {topics}\n", mirror.name))?;
     }
 

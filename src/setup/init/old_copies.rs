@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_terminal::selection::literal;
 
-use super::text::usual;
+use super::text::user_topics;
 
 /// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of
 /// each copy.
 pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) -> Vec<String> {
-    let originals = usual(source);
+    let originals = user_topics(source);
 
     // One pattern also covers the copies that MirrorMaker 2 makes until it is stopped. It must
     // exclude no original: neither an existing `eu.sales`, nor a future `europe` for the prefix
@@ -23,7 +23,7 @@ pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) 
     }
 
     let expected = originals.keys().map(|name| format!("{prefix}{name}"));
-    let existing = usual(destination)
+    let existing = user_topics(destination)
         .into_keys()
         .filter(|name| name.starts_with(prefix));
     let copies: BTreeSet<String> = expected.chain(existing.map(str::to_owned)).collect();

@@ -18,12 +18,12 @@ impl Prompt {
         write_prompt(&format!("{line}\n"))
     }
 
-    /// Prompts until `read` accepts the input. An empty input means `default`, if there is one.
+    /// Prompts until `parse` accepts the input. An empty input means `default`, if there is one.
     pub(super) fn read<T>(
         &self,
         question: &str,
         default: Option<&str>,
-        read: impl Fn(&str) -> Result<T, String>,
+        parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<T, StdinError> {
         loop {
             match default {
@@ -37,7 +37,7 @@ impl Prompt {
                 (answer, _) => answer,
             };
 
-            match read(answer) {
+            match parse(answer) {
                 Ok(value) => return Ok(value),
                 Err(error) => self.show(&format!("  {error}"))?,
             }

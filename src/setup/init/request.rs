@@ -44,7 +44,7 @@ pub(super) struct Requested {
 }
 
 pub(super) fn request(args: &InitArgs) -> Result<Request, InitError> {
-    let topics = Selection::new(&args.topics, false).included();
+    let topics = Selection::of(&args.topics).included();
     match &args.from {
         Some(path) => request_of_import(args, path, &topics),
         None => Ok(request_of_arguments(args, topics)),

@@ -103,7 +103,7 @@ impl Keys {
     }
 
     /// True if the protocol is still to be found out.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_protocol_unknown(&self) -> bool {
         self.given.is_none() && self.properties_file().is_none()
     }
 
@@ -115,7 +115,7 @@ impl Keys {
             (!tls || scheme.ends_with("SSL")) && (!login || scheme.starts_with("SASL_"))
         };
 
-        let (protocol, contradicting) = if keys.is_open() {
+        let (protocol, contradicting) = if keys.is_protocol_unknown() {
             // The cluster asks for the login itself.
             keys.tls |= schemes.iter().any(|scheme| scheme.ends_with("SSL"));
             let contradicting = schemes
@@ -222,14 +222,11 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     };
 
     match source {
-        ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(MissingSetting::Tls),
+        ConnectError::Setup { .. } if !keys.tls && keys.is_protocol_unknown() => {
+            Some(MissingSetting::Tls)
+        }
         ConnectError::Tls { source, .. } => match source {
-            TlsError::Certificate { why } => {
-                // Another authority would not mend these faults of a certificate.
-                let other_faults = ["is for another host", "has expired", "is not valid yet"];
-                let is_other_fault = other_faults.iter().any(|start| why.starts_with(start));
-                (!is_other_fault).then_some(MissingSetting::Authority)
-            }
+            TlsError::Certificate { .. } => Some(MissingSetting::Authority),
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             TlsError::Files(_) => unusable_file(keys),
             _ => None,
@@ -426,7 +423,7 @@ mod tests {
             (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
             (tls(TlsError::NotTls), &over_tls, None),
             (
-                tls(TlsError::Certificate {
+                tls(TlsError::WrongHostOrTime {
                     why: "is for another host".to_owned(),
                 }),
                 &over_tls,

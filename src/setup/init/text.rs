@@ -45,7 +45,7 @@ impl Detected {
 
     /// Why the source shows no topic that a mirror can have; `None` if it shows one.
     pub(super) fn why_no_topics(&self) -> Option<String> {
-        if !usual(&self.metadata).is_empty() {
+        if !user_topics(&self.metadata).is_empty() {
             return None;
         }
 
@@ -96,7 +96,7 @@ pub(super) struct Settings {
 
 /// The topics of the source that a mirror can have. Names with two underscores in front belong to
 /// programs, such as truemirror.
-pub(super) fn usual(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
+pub(super) fn user_topics(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
     let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
     topics
         .filter(|(name, topic)| may_be_mirrored(name, topic.is_internal) && !name.starts_with("__"))
@@ -412,7 +412,7 @@ mod tests {
         ];
         let source = found("eu", "one\n[http]", &topics);
         let destination = found("us", "two", &[]);
-        let names: Vec<&str> = usual(&source.metadata).into_keys().collect();
+        let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
         assert_eq!(names, ["orders-eu", "orders.eu", "payments"]);
 
         assert_eq!(source.why_no_topics(), None);
