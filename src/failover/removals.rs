@@ -36,15 +36,14 @@ pub struct Previews {
 
 /// A cluster with the topics of one query. It has its own connections, because those of the mirror
 /// forget the topics that it does not copy.
-struct QueriedCluster {
+struct ListedCluster {
     cluster: Cluster,
     metadata: Arc<Metadata>,
 }
 
 /// What the previews of all topics of one query share.
 struct Clusters {
-    source: QueriedCluster,
-    destination: QueriedCluster,
+    listed: BySide<ListedCluster>,
     /// The state topic of the source, if it could be read in time.
     source_states: Option<ReadModel>,
 }
@@ -84,8 +83,8 @@ impl Previews {
     ) -> Vec<TopicRemoval> {
         let deadline = Instant::now() + time_limit;
         let timed_out = || {
-            let time_limit = humantime::format_duration(time_limit);
-            Unknown(format!("it has not ended within {time_limit}"))
+            let time_limit = humantime::format_duration(time_limit).to_string();
+            Unknown::TimedOut { time_limit }
         };
         let clusters = timeout_at(deadline, self.connect(&names)).await;
         let clusters = clusters.unwrap_or_else(|_| Err(timed_out()));
@@ -100,9 +99,9 @@ impl Previews {
                 let outcome = timeout_at(deadline, finding).await;
                 match outcome.unwrap_or_else(|_| Err(timed_out())) {
                     Ok(removal) => removal.map(|removal| to_response(&self.context, name, removal)),
-                    Err(Unknown(reason)) => Some(TopicRemoval {
+                    Err(unknown) => Some(TopicRemoval {
                         topic_name: name,
-                        reason: reason.into(),
+                        reason: unknown.to_string().into(),
                         ..TopicRemoval::default()
                     }),
                 }
@@ -111,13 +110,11 @@ impl Previews {
         let previews = stream::iter(names).map(preview).buffered(COMPARED_AT_ONCE);
         let removals: Vec<_> = previews.collect().await;
 
-        if let Ok(Clusters {
-            source,
-            destination,
-            ..
-        }) = clusters
-        {
-            tokio::join!(source.cluster.close(), destination.cluster.close());
+        if let Ok(Clusters { listed, .. }) = clusters {
+            tokio::join!(
+                listed.source.cluster.close(),
+                listed.destination.cluster.close()
+            );
         }
         removals.into_iter().flatten().collect()
     }
@@ -131,7 +128,7 @@ impl Previews {
             cluster.set_topics(names.clone());
             let metadata = cluster.refresh(Topics::Named(names.clone())).await;
             let metadata = metadata.map_err(Unknown::of)?;
-            Ok::<_, Unknown>(QueriedCluster { cluster, metadata })
+            Ok::<_, Unknown>(ListedCluster { cluster, metadata })
         };
         let (source, destination) = tokio::try_join!(
             connect(&self.context.source),
@@ -140,12 +137,14 @@ impl Previews {
 
         Ok(Clusters {
             source_states: self.read_source_states(&source).await,
-            source,
-            destination,
+            listed: BySide {
+                source,
+                destination,
+            },
         })
     }
 
-    async fn read_source_states(&self, source: &QueriedCluster) -> Option<ReadModel> {
+    async fn read_source_states(&self, source: &ListedCluster) -> Option<ReadModel> {
         let state_topic = source.metadata.topics.get(&self.state_topic);
         let state_topic = state_topic.filter(|topic| topic.error.is_none())?;
         let (model, reading) = read_elsewhere(
@@ -171,10 +170,7 @@ impl Previews {
         clusters: &Clusters,
         name: &Arc<str>,
     ) -> Result<Option<Removal>, Unknown> {
-        let metadata = BySide {
-            source: &*clusters.source.metadata,
-            destination: &*clusters.destination.metadata,
-        };
+        let metadata = clusters.listed.as_ref().map(|listed| &*listed.metadata);
         let Some(topics) = topics_to_compare(metadata, name)? else {
             return Ok(None);
         };
@@ -197,24 +193,24 @@ impl Previews {
             there: clusters.source_states.as_ref().zip(destination_id),
         };
         let topic_ids = topics.map(|topic| topic.topic_id);
-        let shared = earlier.shared(name, topic_ids.source, topic_ids.destination, partitions);
+        let common_records =
+            earlier.shared(name, topic_ids.source, topic_ids.destination, partitions);
         let compaction = earlier.compaction_notes(name, topic_ids);
 
         let subject = Subject {
             settings: &self.settings,
-            source: &clusters.source.cluster,
-            destination: &clusters.destination.cluster,
+            clusters: clusters.listed.as_ref().map(|listed| &listed.cluster),
             name,
-            at_source: topics.source,
-            at_destination: topics.destination,
+            topics,
             states: &states,
-            shared: &shared,
+            common_records: &common_records,
             compaction: &compaction,
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &record.restored_configs,
         };
+
         let takeover = self.takeover.as_ref();
-        let takeover = takeover.map(|takeover| takeover.of(clusters.destination.cluster.clone()));
+        let takeover = takeover.map(|takeover| takeover.of(subject.clusters.destination.clone()));
         match subject.preview(takeover.as_ref()).await? {
             Preview::Removes(removal) => Ok(Some(removal)),
             Preview::Continues(_) | Preview::Differs(_) | Preview::Fails(_) => Ok(None),
@@ -231,10 +227,10 @@ fn topics_to_compare<'m>(
         None => Ok(None),
         Some(topic) if topic.error.is_none() => Ok(Some(topic)),
         Some(topic) if topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
-        Some(topic) => Err(Unknown(format!(
-            "the {side} answers {} for the topic",
-            topic.error
-        ))),
+        Some(topic) => Err(Unknown::TopicError {
+            side,
+            code: topic.error,
+        }),
     };
     let source = topic_at(Side::Source)?;
     let destination = topic_at(Side::Destination)?;
@@ -260,11 +256,14 @@ fn to_response(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) 
         end_offset: cut.end,
         records: to_i64(cut.records),
     });
-    let obstacles = removal.obstacles.iter().map(|obstacle| {
-        obstacle
-            .message(&context.source, &context.destination)
-            .into()
-    });
+    let clusters = BySide {
+        source: &context.source,
+        destination: &context.destination,
+    };
+    let obstacles = removal
+        .obstacles
+        .iter()
+        .map(|obstacle| obstacle.message(clusters).into());
 
     TopicRemoval {
         topic_name,

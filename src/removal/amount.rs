@@ -4,7 +4,8 @@ use truemirror_domain::side::Side;
 use truemirror_rescue::Rescue;
 
 use super::needs::Extent;
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 /// Bytes of a topic that are read to count its records. Behind them, every offset counts as a
 /// record.
@@ -67,12 +68,13 @@ impl Subject<'_> {
             }
         };
 
-        // This rescue writes nothing, so it needs no clock.
+        // A rescue that only counts writes no timestamp, so its clock is a constant.
         let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
         let mut only_at_destination = 0_u64;
         for (index, from) in rescue_starts {
-            let records = Box::pin(rescue.save_partition(*index, *from)).await;
-            only_at_destination = only_at_destination.saturating_add(records.map_err(Unknown::of)?);
+            let counted = Box::pin(rescue.save_partition(*index, *from)).await;
+            let records = counted.map_err(Unknown::of)?;
+            only_at_destination = only_at_destination.saturating_add(records);
         }
 
         Ok(Amount {

@@ -9,21 +9,24 @@ use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
 use truemirror_verify::alignment::Alignment;
 
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 /// Partitions that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
-/// The result of comparing a topic with its source. The variants are ordered: the topic has the
-/// highest verdict of its partitions.
+/// The result of comparing a topic with its source. The variants are ordered from the best to the
+/// worst, and a topic has the worst verdict of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Same,
-    /// A partition is ahead by the control record of a stop.
+    /// A partition is ahead only by the control record of a stop, so the copy can go on.
     BehindStop(String),
     /// A partition becomes FAILED under every policy.
     Fails(String),
+    /// A log could not be read.
     Unknown(String),
+    /// The logs of a partition differ. `on_divergence` decides what follows.
     Differs(String),
 }
 
@@ -47,11 +50,19 @@ impl Subject<'_> {
         let settings = self.settings;
         let key = MirrorPartition::new(&settings.mirror, self.name, index);
         let state = self.state(index).cloned().unwrap_or_default();
+
         let policy = settings.on_divergence;
         let timeout = settings.request_timeout;
         let alignment = self
             .both_topics()
-            .foresee(&key, &state, self.shared, self.compaction, policy, timeout)
+            .foresee(
+                &key,
+                &state,
+                self.common_records,
+                self.compaction,
+                policy,
+                timeout,
+            )
             .await;
 
         let in_partition =
@@ -74,7 +85,8 @@ impl Subject<'_> {
         }
     }
 
-    /// The ends that only the destination has. Leaves out partitions without such an end.
+    /// By partition: the tail of its log that only the destination has. Leaves out partitions
+    /// without such a tail.
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
         let mut surpluses = Vec::new();
         for index in partitions {
@@ -88,8 +100,8 @@ impl Subject<'_> {
     }
 
     /// By partition: the first offset at which the destination can have a record that the source
-    /// never had.
-    pub async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
+    /// never had. A rescue reads from there.
+    pub async fn rescue_starts(&self) -> Result<Vec<(i32, i64)>, Unknown> {
         let mut offsets = Vec::new();
         for index in self.common_partitions() {
             let logs = self.both_logs(index);
@@ -99,11 +111,11 @@ impl Subject<'_> {
         Ok(offsets)
     }
 
-    /// The cuts that remove these ends.
+    /// The cuts that remove these tails.
     pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
         let cut = |(index, surplus): &(i32, Surplus)| Cut {
             partition: self.partition(*index),
-            topic_id: self.at_destination.topic_id,
+            topic_id: self.topics.destination.topic_id,
             from: surplus.from,
             end: surplus.end,
         };

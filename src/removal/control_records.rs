@@ -15,7 +15,8 @@ use truemirror_wire::api::txn_markers::{
 use truemirror_wire::error_code::ErrorCode;
 
 use super::needs::LogToCopy;
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 /// True if the destination takes WriteTxnMarkers from truemirror.
 pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
@@ -28,9 +29,9 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
         return Ok(true);
     }
 
-    // Brokers list rights only to users with Describe, and differ in the right that they require.
-    // They check it before they look for the partition, so a marker for a partition that cannot
-    // exist gets the response.
+    // Brokers list rights only to users with Describe, and their versions differ in the right that
+    // they require, so the request itself is the test. Brokers check the right before they look for
+    // the partition. This marker names a partition that cannot exist, so it reaches no log.
     let marker = WritableTxnMarker {
         producer_id: ProducerId(0),
         producer_epoch: ProducerEpoch(0),

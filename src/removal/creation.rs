@@ -17,7 +17,8 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::obstacle::{Obstacle, Resource, is_denied};
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 /// True if truemirror has the right to create the topic. Brokers check it before they look whether
 /// the topic exists.
@@ -140,10 +141,10 @@ pub(super) async fn hold_obstacle(
 /// Checks a creation without a validation, because truemirror may not create any free name.
 async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, Unknown> {
     let topics = Topics::Named(vec![Arc::clone(subject.name)]);
-    let metadata = subject.destination.refresh(topics).await;
+    let metadata = subject.clusters.destination.refresh(topics).await;
     let metadata = metadata.map_err(Unknown::of)?;
 
-    let old_partitions = subject.at_destination.partitions.values();
+    let old_partitions = subject.topics.destination.partitions.values();
     let brokers = Brokers {
         count: metadata.brokers.len(),
         configs: read_broker_configs(subject, &metadata).await?,
@@ -163,7 +164,11 @@ async fn read_broker_configs(
         return Ok(Values::new());
     };
 
-    let connection = subject.destination.broker(broker, Lane::Control).await;
+    let connection = subject
+        .clusters
+        .destination
+        .broker(broker, Lane::Control)
+        .await;
     let connection = connection.map_err(Unknown::of)?;
     match describe_broker_configs(&connection, broker, subject.settings.request_timeout).await {
         Ok(configs) => Ok(effective(&configs)),

@@ -18,7 +18,8 @@ use super::control_records::{may_write_control_records, needs_control_records};
 use super::creation::{creation_obstacle, hold_obstacle};
 use super::needs::{Extent, destination_operations, logs_to_copy, long_prefix_obstacle};
 use super::obstacle::{Obstacle, Resource, is_denied};
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 const TO_COPY: &str = "copy it again";
 const TO_RESCUE: &str = "save the records that only the destination has";
@@ -28,10 +29,8 @@ impl Subject<'_> {
     /// afterwards.
     pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<Obstacle>, Unknown> {
         let mut obstacles = Vec::new();
-        obstacles.extend(
-            self.copy_obstacle(Side::Source, &[READ, DESCRIBE_CONFIGS])
-                .await?,
-        );
+        let at_source = self.copy_obstacle(Side::Source, &[READ, DESCRIBE_CONFIGS]);
+        obstacles.extend(at_source.await?);
 
         let to_copy = logs_to_copy(extent, &self.ends(Side::Source).await?);
         let operations = destination_operations(extent, &to_copy, self.has_write_fence);
@@ -54,7 +53,8 @@ impl Subject<'_> {
             Extent::Ends(_) => obstacles.extend(self.config_obstacle(&configs).await?),
         }
 
-        // The right is asked for first, because only a read of the source shows the need.
+        // The right is checked before the need, because the need can take a read of the whole
+        // source.
         if obstacles.is_empty()
             && !may_write_control_records(self).await?
             && needs_control_records(self, &effective(&configs.source), &to_copy).await?
@@ -62,8 +62,8 @@ impl Subject<'_> {
             obstacles.push(Obstacle::no_control_records());
         }
 
-        let transactions = listing(self.destination, self.settings.request_timeout).await;
-        let transactions = transactions.map_err(|error| Unknown(error.to_string()))?;
+        let transactions = listing(self.clusters.destination, self.settings.request_timeout).await;
+        let transactions = transactions.map_err(|error| Unknown::Request(error.to_string()))?;
         if transactions == Listing::Denied {
             obstacles.push(Obstacle::hidden_transactions());
         }
@@ -149,11 +149,15 @@ impl Subject<'_> {
         let timeout = self.settings.request_timeout;
         let response = describe_configs(&connection, from_ref(self.name), timeout).await;
 
-        let failure = format!("the {side} does not show the configs of {}", self.name);
+        let topic = Arc::clone(self.name);
         match response.map_err(Unknown::of)?.pop() {
             Some((_, Ok(configs))) => Ok(configs),
-            Some((_, Err(refusal))) => Err(Unknown(format!("{failure}: {refusal}"))),
-            None => Err(Unknown(failure)),
+            Some((_, Err(refusal))) => Err(Unknown::ConfigsRefused {
+                side,
+                topic,
+                refusal: refusal.to_string(),
+            }),
+            None => Err(Unknown::ConfigsMissing { side, topic }),
         }
     }
 }

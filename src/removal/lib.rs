@@ -11,6 +11,7 @@ mod needs;
 mod obstacle;
 mod preview;
 mod subject;
+mod unknown;
 
 pub use self::amount::Amount;
 pub use self::comparison::Verdict;
@@ -18,4 +19,5 @@ pub use self::creation::may_create;
 pub use self::needs::Extent;
 pub use self::obstacle::{Obstacle, Resource};
 pub use self::preview::{Preview, Removal};
-pub use self::subject::{Settings, Subject, Unknown};
+pub use self::subject::{Settings, Subject};
+pub use self::unknown::Unknown;

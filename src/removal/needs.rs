@@ -15,7 +15,7 @@ use super::obstacle::Obstacle;
 pub enum Extent<'a> {
     /// The whole topic.
     Topic,
-    /// By partition, the end of its log.
+    /// By partition: the tail of its log.
     Ends(&'a [(i32, Surplus)]),
 }
 

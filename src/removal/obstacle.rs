@@ -4,13 +4,13 @@
 use std::fmt;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::admin::{AdminError, passes};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::subject::Unknown;
+use super::unknown::Unknown;
 
 /// A step that would fail after the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl fmt::Display for Resource {
 }
 
 impl Obstacle {
-    /// Without this right the coordinators show no transaction, which would look like none being
+    /// Without this right the transaction coordinators list nothing, as if no transaction were
     /// open.
     pub fn hidden_transactions() -> Self {
         Self::Right {
@@ -85,7 +85,7 @@ impl Obstacle {
     }
 
     /// The obstacle with its remedy.
-    pub fn message(&self, source: &Cluster, destination: &Cluster) -> String {
+    pub fn message(&self, clusters: BySide<&Cluster>) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),
             Self::Right {
@@ -94,14 +94,13 @@ impl Obstacle {
                 resource,
                 purpose,
             } => {
-                let cluster = match side {
-                    Side::Source => source,
-                    Side::Destination => destination,
-                };
+                let remedy = clusters[*side]
+                    .tools()
+                    .remedy(operations, &resource.arguments());
+                let operations = operations.join(", ");
                 format!(
-                    "truemirror lacks {} on {resource} at the {side} to {purpose}; {}",
-                    operations.join(", "),
-                    cluster.tools().remedy(operations, &resource.arguments())
+                    "truemirror lacks {operations} on {resource} at the {side} to {purpose}; \
+                     {remedy}"
                 )
             }
         }

@@ -10,7 +10,8 @@ use super::amount::Amount;
 use super::comparison::Verdict;
 use super::needs::Extent;
 use super::obstacle::Obstacle;
-use super::subject::{Subject, Unknown};
+use super::subject::Subject;
+use super::unknown::Unknown;
 
 /// The next thing that happens to a topic whose desired state is MIRRORING.
 #[derive(Clone, Debug)]
@@ -30,7 +31,7 @@ pub enum Preview {
 pub struct Removal {
     /// The first difference.
     pub reason: String,
-    /// By partition, the end that is removed; empty if the topic is deleted.
+    /// By partition: the tail that is removed. Empty if the topic is deleted.
     pub cuts: Vec<(i32, Surplus)>,
     pub amount: Amount,
     /// Nothing is removed while there are any.
@@ -53,7 +54,7 @@ impl Decision {
             }
             Verdict::BehindStop(message) => Preview::Continues(message),
             Verdict::Fails(message) => Preview::Fails(message),
-            Verdict::Unknown(message) => return Err(Unknown(message)),
+            Verdict::Unknown(message) => return Err(Unknown::Comparison(message)),
             Verdict::Differs(reason) => match policy {
                 OnDivergence::Fail => Preview::Differs(format!("{reason}; {}", policy.remedy())),
                 OnDivergence::Recreate => return Ok(Self::Recreate { reason }),
@@ -76,8 +77,8 @@ impl Subject<'_> {
                 Some(PartitionState::Mirroring | PartitionState::EpochFencing)
             )
         };
-        let resting = self.common_partitions().filter(|index| !is_copied(index));
-        let verdict = self.compare(resting.collect()).await;
+        let not_copied = self.common_partitions().filter(|index| !is_copied(index));
+        let verdict = self.compare(not_copied.collect()).await;
 
         let mut preview = match Decision::of(verdict, self.settings.on_divergence)? {
             Decision::KeepRecords(preview) => preview,
@@ -96,7 +97,7 @@ impl Subject<'_> {
 
     async fn preview_recreation(&self, reason: String) -> Result<Preview, Unknown> {
         let obstacles = self.obstacles(Extent::Topic).await?;
-        let rescue_starts = self.own_offsets().await?;
+        let rescue_starts = self.rescue_starts().await?;
         let amount = self.amount(Extent::Topic, &rescue_starts).await?;
 
         Ok(Preview::Removes(Removal {

@@ -11,7 +11,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::records::compaction::CompactionNotes;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::rescue::rescue_topic;
@@ -23,19 +23,10 @@ use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_rescue::RescueParts;
 use truemirror_verify::{BothTopics, Ends, Sides, VerifyOptions, read_ends};
 
+use super::unknown::Unknown;
+
 /// How long a partition may be without a leader that responds.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A fact could not be read now.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Unknown(pub String);
-
-impl Unknown {
-    pub fn of(error: impl std::error::Error + 'static) -> Self {
-        Self(chain(&error).to_string())
-    }
-}
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of a mirror that decide about a removal and the steps after it.
 #[derive(Clone, Debug)]
@@ -63,25 +54,24 @@ impl Settings {
     }
 }
 
-/// A topic that both clusters have.
+/// The topic that a removal is about. Both clusters have it.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     pub settings: &'a Settings,
-    pub source: &'a Cluster,
-    pub destination: &'a Cluster,
+    pub clusters: BySide<&'a Cluster>,
     pub name: &'a Arc<str>,
-    pub at_source: &'a TopicMetadata,
-    pub at_destination: &'a TopicMetadata,
+    /// The topic as each cluster lists it.
+    pub topics: BySide<&'a TopicMetadata>,
     /// The recorded states by partition.
     pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
-    pub shared: &'a [CommonRecords],
+    pub common_records: &'a [CommonRecords],
     /// The notes that explain the holes of a topic that is not compacted any more.
     pub compaction: &'a CompactionNotes,
     /// The recorded values that `stop` sets back.
     pub restored_configs: &'a [ConfigChange],
-    /// The write fence of a switch hides our right to write. The mirror takes the fence over before
-    /// it removes anything.
+    /// True while a switch denies Write on the destination topic, also to truemirror. The mirror
+    /// takes that fence over before it removes anything.
     pub has_write_fence: bool,
 }
 
@@ -90,32 +80,22 @@ impl<'a> Subject<'a> {
         TopicPartition::new(self.name, partition)
     }
 
-    fn cluster(&self, side: Side) -> &'a Cluster {
-        match side {
-            Side::Source => self.source,
-            Side::Destination => self.destination,
-        }
-    }
-
-    fn topic_at(&self, side: Side) -> &'a TopicMetadata {
-        match side {
-            Side::Source => self.at_source,
-            Side::Destination => self.at_destination,
-        }
-    }
-
     pub(super) async fn connection(&self, side: Side) -> Result<Connection, Unknown> {
-        let connection = self.cluster(side).any(Lane::Control).await;
+        let connection = self.clusters[side].any(Lane::Control).await;
         connection.map_err(Unknown::of)
     }
 
     /// The connection to the controller of the destination.
     pub(super) async fn controller(&self) -> Result<Connection, Unknown> {
-        self.destination.controller().await.map_err(Unknown::of)
+        self.clusters
+            .destination
+            .controller()
+            .await
+            .map_err(Unknown::of)
     }
 
     pub(super) fn partition_count(&self, side: Side) -> i32 {
-        i32::try_from(self.topic_at(side).partitions.len()).unwrap_or(i32::MAX)
+        i32::try_from(self.topics[side].partitions.len()).unwrap_or(i32::MAX)
     }
 
     /// The partitions that both topics have.
@@ -137,16 +117,16 @@ impl<'a> Subject<'a> {
     /// The records of a partition that both logs have from an earlier copy.
     pub(super) fn earlier_copy(&self, partition: i32) -> CommonRecords {
         let position = usize::try_from(partition).ok();
-        let shared = position.and_then(|position| self.shared.get(position));
-        shared.copied().unwrap_or_default()
+        let common = position.and_then(|position| self.common_records.get(position));
+        common.copied().unwrap_or_default()
     }
 
     pub(super) fn both_topics(&self) -> BothTopics<'a> {
         BothTopics {
-            source: self.source,
-            destination: self.destination,
-            source_id: self.at_source.topic_id,
-            destination_id: self.at_destination.topic_id,
+            source: self.clusters.source,
+            destination: self.clusters.destination,
+            source_id: self.topics.source.topic_id,
+            destination_id: self.topics.destination.topic_id,
         }
     }
 
@@ -163,11 +143,11 @@ impl<'a> Subject<'a> {
     /// The arguments of a rescue into `rescue_topic`.
     pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
         RescueParts {
-            source: self.source.clone(),
-            destination: self.destination.clone(),
+            source: self.clusters.source.clone(),
+            destination: self.clusters.destination.clone(),
             topic: Arc::clone(self.name),
-            source_topic_id: self.at_source.topic_id,
-            destination_topic_id: self.at_destination.topic_id,
+            source_topic_id: self.topics.source.topic_id,
+            destination_topic_id: self.topics.destination.topic_id,
             partitions: self.partition_count(Side::Destination),
             rescue_topic,
             replication_factor: self.settings.replication_factor,
@@ -185,34 +165,39 @@ impl<'a> Subject<'a> {
 
     /// Requests the ends of all partitions from the leaders of one side.
     pub async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
-        let indexes = self.topic_at(side).partitions.keys();
+        let indexes = self.topics[side].partitions.keys();
         let partitions: Vec<_> = indexes.map(|index| self.partition(*index)).collect();
         let options = VerifyOptions {
-            patience: TIMEOUT,
+            patience: LEADER_TIMEOUT,
             ..self.verify_options()
         };
-        let mut responses = read_ends(self.cluster(side), &partitions, &options).await;
+        let mut responses = read_ends(self.clusters[side], &partitions, &options).await;
 
-        let ends = partitions
-            .iter()
-            .map(|partition| match responses.remove(partition) {
-                Some(Ok(ends)) => Ok((partition.partition, ends)),
+        let mut ends_by_index = BTreeMap::new();
+        for partition in partitions {
+            match responses.remove(&partition) {
+                Some(Ok(ends)) => ends_by_index.insert(partition.partition, ends),
                 Some(Err(error)) => {
-                    let reason = chain(&error);
-                    Err(Unknown(format!("{partition} at the {side}: {reason}")))
+                    let reason = chain(&error).to_string();
+                    return Err(Unknown::EndsFailed {
+                        side,
+                        partition,
+                        reason,
+                    });
                 }
-                None => Err(Unknown(format!(
-                    "the {side} does not say where {partition} ends"
-                ))),
-            });
-        ends.collect()
+                None => return Err(Unknown::EndsMissing { side, partition }),
+            };
+        }
+        Ok(ends_by_index)
     }
 
     /// Reads the batches of one side, aborted transactions included.
     pub(super) fn reader(&self, side: Side, partition: i32, range: Range<i64>) -> VisibleReader {
-        let topic_id = self.topic_at(side).topic_id;
-        let log = Log::new(self.cluster(side), &self.partition(partition), topic_id);
+        let topic_id = self.topics[side].topic_id;
+        let log = Log::new(self.clusters[side], &self.partition(partition), topic_id);
         let log = log.with_timeout(self.settings.request_timeout);
-        log.read(range, false).sparing()
+
+        let read_committed = false;
+        log.read(range, read_committed).sparing()
     }
 }

@@ -153,13 +153,17 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
         let partitions = count(at_destination);
         let subject = Subject {
             settings: &settings,
-            source: &pair.source.cluster,
-            destination,
+            clusters: BySide {
+                source: &pair.source.cluster,
+                destination,
+            },
             name,
-            at_source,
-            at_destination,
+            topics: BySide {
+                source: at_source,
+                destination: at_destination,
+            },
             states: &states(name, partitions),
-            shared: &earlier.shared(
+            common_records: &earlier.shared(
                 name,
                 at_source.topic_id,
                 at_destination.topic_id,
@@ -197,7 +201,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
             Ok(Preview::Removes(removal)) => {
                 rows.extend(removal_rows(pair, name, &removal, &mut restarts))
             }
-            Err(Unknown(message)) => rows.push(row(Action::Unknown, message)),
+            Err(unknown) => rows.push(row(Action::Unknown, unknown.to_string())),
         }
     }
     Existing {

@@ -20,7 +20,7 @@ use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_quotas;
@@ -191,6 +191,9 @@ impl Pair<'_> {
 
     /// An obstacle to a deletion or a cut, with the command that removes it.
     pub(crate) fn explain(&self, error: &removal::Obstacle) -> String {
-        error.message(&self.source.cluster, &self.destination.cluster)
+        error.message(BySide {
+            source: &self.source.cluster,
+            destination: &self.destination.cluster,
+        })
     }
 }

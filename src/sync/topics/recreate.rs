@@ -163,13 +163,17 @@ async fn run_acts(
 
         let subject = Subject {
             settings: &context.settings,
-            source: &context.source,
-            destination: &context.destination,
+            clusters: BySide {
+                source: &context.source,
+                destination: &context.destination,
+            },
             name: topic,
-            at_source: &at_source(context, topic, source_topic_id).await?,
-            at_destination: &copy,
+            topics: BySide {
+                source: &at_source(context, topic, source_topic_id).await?,
+                destination: &copy,
+            },
             states: &partitions,
-            shared: history,
+            common_records: history,
             compaction: &compaction::notes(context, topic, ids(copy.topic_id)),
             restored_configs: &record.restored_configs,
             has_write_fence: false,
@@ -278,7 +282,7 @@ fn kept_equal(subject: &Subject<'_>) -> ActOutcome {
 /// partitions go on.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, RepairError> {
     let topic = subject.name;
-    let topic_id = subject.at_destination.topic_id;
+    let topic_id = subject.topics.destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
 
     let mut confirmed = None;
@@ -312,7 +316,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
         check_later_steps(subject, Extent::Topic).await?;
         warn!(
             mirror = %context.mirror, %topic, partition, offset, %reason,
-            deleted_topic_id = %topic_id, deleted_partitions = count(subject.at_destination),
+            deleted_topic_id = %topic_id, deleted_partitions = count(subject.topics.destination),
             "destination topic differs from its source: truemirror deletes it with all of its \
              partitions, and copies the topic again from the beginning. Groups that are not copied \
              lose their offsets: reset them before their consumers start"
@@ -320,7 +324,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
     }
 
     let ids = BySide {
-        source: subject.at_source.topic_id,
+        source: subject.topics.source.topic_id,
         destination: topic_id,
     };
     set_mark(context, topic, ids).await?;
@@ -335,14 +339,14 @@ async fn save_and_delete(
     marked: &TopicValue,
 ) -> Result<ActOutcome, RepairError> {
     let topic = subject.name;
-    let copy = subject.at_destination;
-    let source_topic_id = subject.at_source.topic_id;
+    let copy = subject.topics.destination;
+    let source_topic_id = subject.topics.source.topic_id;
     ensure_transactions_ended(subject).await?;
 
     let mut saved_ends = None;
     if context.settings.rescue {
         saved_ends = Some(subject.ends(Side::Destination).await?);
-        let own = subject.own_offsets().await?;
+        let own = subject.rescue_starts().await?;
         save_records(context, subject, marked, RescueScope::Topic(&own)).await?;
     }
 

@@ -87,7 +87,7 @@ async fn choose_rescue_topic(
     if let Some(name) = &record.rescue_topic {
         // The topic can have got partitions since the rescue was interrupted.
         let existing = at_destination(context, name).await?;
-        if existing.is_none_or(|existing| count(&existing) >= count(subject.at_destination)) {
+        if existing.is_none_or(|existing| count(&existing) >= count(subject.topics.destination)) {
             return Ok(Arc::clone(name));
         }
     }

@@ -51,8 +51,8 @@ impl StepError {
 }
 
 impl From<Unknown> for StepError {
-    fn from(Unknown(message): Unknown) -> Self {
-        Self::Waiting(message)
+    fn from(unknown: Unknown) -> Self {
+        Self::Waiting(unknown.to_string())
     }
 }
 

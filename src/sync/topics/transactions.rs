@@ -54,7 +54,7 @@ pub(super) async fn ensure_transactions_ended_or_alive(
 /// it removes the marker of a long transaction. No marker follows them, and the next cut removes
 /// them after the rescue has saved them.
 pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<(), StepError> {
-    let cluster = subject.destination;
+    let cluster = subject.clusters.destination;
     ensure_visible(subject).await?;
 
     let pending = pending_markers(cluster, subject.settings.request_timeout).await;
@@ -75,13 +75,15 @@ fn unknown_transactions(subject: &Subject<'_>, cause: &TransactionsError) -> Ste
 /// Fails if truemirror lacks the right to list transactions. Else says whether the destination can
 /// list them.
 async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, StepError> {
-    let listed = listing(subject.destination, subject.settings.request_timeout).await;
+    let listed = listing(
+        subject.clusters.destination,
+        subject.settings.request_timeout,
+    )
+    .await;
     match listed.map_err(|cause| unknown_transactions(subject, &cause))? {
         TransactionListing::Denied => {
             let obstacle = Obstacle::hidden_transactions();
-            Err(StepError::refusal(
-                obstacle.message(subject.source, subject.destination),
-            ))
+            Err(StepError::refusal(obstacle.message(subject.clusters)))
         }
         // An old cluster cannot list transactions, and neither a grant nor a wait changes that. Its
         // leaders still show the transactions that have records, so the repair goes on.
@@ -92,12 +94,12 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, Ste
 /// Why the transactions of the topic allow no repair now. The outer error says that they are
 /// unknown.
 async fn find_obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
-    let cluster = subject.destination;
+    let cluster = subject.clusters.destination;
     let timeout = subject.settings.request_timeout;
     let unknown = |cause| unknown_transactions(subject, &cause);
     let listing = ensure_visible(subject).await?;
 
-    let indexes = subject.at_destination.partitions.keys();
+    let indexes = subject.topics.destination.partitions.keys();
     let names: Vec<_> = indexes
         .map(|index| TopicPartition::of(subject.name, *index))
         .collect();
@@ -176,7 +178,11 @@ async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
 
     for ((index, before), after) in before.iter().zip(after.values()) {
         let name = TopicPartition::of(subject.name, *index);
-        let log = Log::new(subject.destination, &name, subject.at_destination.topic_id);
+        let log = Log::new(
+            subject.clusters.destination,
+            &name,
+            subject.topics.destination.topic_id,
+        );
         let log = log.with_timeout(subject.settings.request_timeout);
 
         // The mirror goes on in partitions that do not differ, so the first batch can be its own.

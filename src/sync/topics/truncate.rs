@@ -103,7 +103,7 @@ pub(super) async fn check_later_steps(
 
     let messages: Vec<String> = obstacles
         .iter()
-        .map(|obstacle| obstacle.message(subject.source, subject.destination))
+        .map(|obstacle| obstacle.message(subject.clusters))
         .collect();
     let message = messages.join("; ");
     let is_fatal = obstacles
@@ -260,7 +260,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             }
         }
 
-        let topic_id = subject.at_destination.topic_id;
+        let topic_id = subject.topics.destination.topic_id;
         let standby = permit_repair(context, topic).await?;
         may_cut(context, topic, topic_id, standby).await?;
 

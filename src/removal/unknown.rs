@@ -1,0 +1,57 @@
+//! Why a fact about a removal could not be read. Must not describe a refusal that lasts: that is
+//! an obstacle.
+
+use std::sync::Arc;
+
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::error_code::ErrorCode;
+
+/// A fact could not be read. Nothing is removed without it, and a later attempt may get it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unknown {
+    /// A connection or a request has failed. The text has the causes.
+    #[error("{0}")]
+    Request(String),
+
+    /// The logs of a partition could not be compared.
+    #[error("{0}")]
+    Comparison(String),
+
+    #[error("the {side} answers {code} for the topic")]
+    TopicError { side: Side, code: ErrorCode },
+
+    #[error("{partition} at the {side}: {reason}")]
+    EndsFailed {
+        side: Side,
+        partition: TopicPartition,
+        reason: String,
+    },
+
+    #[error("the {side} does not say where {partition} ends")]
+    EndsMissing {
+        side: Side,
+        partition: TopicPartition,
+    },
+
+    #[error("the {side} does not show the configs of {topic}: {refusal}")]
+    ConfigsRefused {
+        side: Side,
+        topic: Arc<str>,
+        refusal: String,
+    },
+
+    #[error("the {side} does not show the configs of {topic}")]
+    ConfigsMissing { side: Side, topic: Arc<str> },
+
+    /// The preview has taken longer than its caller waits. The limit is in words, such as `30s`.
+    #[error("it has not ended within {time_limit}")]
+    TimedOut { time_limit: String },
+}
+
+impl Unknown {
+    pub fn of(error: impl std::error::Error + 'static) -> Self {
+        Self::Request(chain(&error).to_string())
+    }
+}
