@@ -30,7 +30,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// Returns the text for the operator.
 pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
     let from = config.state.topic.as_str();
-    let limit = config.destination.connection.request_timeout;
+    let request_timeout = config.destination.connection.request_timeout;
     let cluster = destination_cluster(config)?;
 
     let names: Vec<Arc<str>> = vec![from.into(), to.into()];
@@ -46,7 +46,7 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
         configs: new_configs(),
     };
     let before = log_ranges(&cluster, from, new.partitions).await?;
-    create_topic(&cluster.controller().await?, &new, false, limit).await?;
+    create_topic(&cluster.controller().await?, &new, false, request_timeout).await?;
 
     let copying = async {
         // This waits for the leaders of the new topic.
@@ -54,7 +54,7 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
 
         let mut records = 0_i64;
         for (partition, range) in before.clone() {
-            let copied = copy_partition(&cluster, partition, range, to, limit).await?;
+            let copied = copy_partition(&cluster, partition, range, to, request_timeout).await?;
             records = records.saturating_add(copied);
         }
 
@@ -81,8 +81,8 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
 
 fn destination_cluster(config: &Config) -> Result<Cluster> {
     let destination = &config.destination;
-    let limit = destination.connection.request_timeout;
-    let secured = Secured::for_command(&destination.security, "destination", limit);
+    let request_timeout = destination.connection.request_timeout;
+    let secured = Secured::for_command(&destination.security, "destination", request_timeout);
     let options = ClusterOptions::configured(
         Side::Destination,
         &destination.bootstrap_servers,
@@ -118,12 +118,12 @@ fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
 async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> {
     let group = &config.group.id;
     let deadline = Instant::now() + config.group.session_timeout + 4 * POLL_PAUSE;
-    let limit = config.destination.connection.request_timeout;
+    let request_timeout = config.destination.connection.request_timeout;
 
     for broker in cluster.leaders().brokers.keys() {
         let connection = cluster.broker(*broker, Lane::Groups).await?;
         loop {
-            let listed = list_groups(&connection, limit).await?;
+            let listed = list_groups(&connection, request_timeout).await?;
             let entry = listed.iter().find(|entry| entry.group_id.as_str() == group);
             if entry.is_none_or(|entry| matches!(entry.group_state.as_str(), "Empty" | "Dead")) {
                 break;
@@ -168,7 +168,7 @@ async fn copy_partition(
     old: TopicPartition,
     range: Range<i64>,
     to: &str,
-    limit: Duration,
+    request_timeout: Duration,
 ) -> Result<i64> {
     let new = TopicPartition::new(to, old.partition);
     let metadata = cluster.leaders();
@@ -178,7 +178,7 @@ async fn copy_partition(
         new.clone(),
         metadata.topic_id(to),
         config,
-        limit,
+        request_timeout,
         wall_clock_ms,
     );
     let mut reader = Log::new(cluster, &old, metadata.topic_id(&old.topic)).read(range, true);
@@ -192,7 +192,7 @@ async fn copy_partition(
 
         let end = copied.saturating_add(batch.records.len().try_into()?);
         let appending = append_once(&mut appender, &batch.records, copied..end);
-        let appended = timeout(limit, appending)
+        let appended = timeout(request_timeout, appending)
             .await
             .unwrap_or_else(|_| Err("its leader does not respond".to_owned()));
         appended.map_err(|error| format!("cannot write to {new}: {error}"))?;

@@ -27,7 +27,7 @@ use truemirror_wire::records::Record;
 const OWNER: &str = "\u{0}drill";
 
 /// How long a cluster may take for one change.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Pause between two checks of a condition that a drill waits for.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -95,7 +95,7 @@ impl Canary {
 
     /// True if there was a topic of this name.
     async fn delete(&self, cluster: &Cluster, topic: &Arc<str>) -> Result<bool, StepError> {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         let mut was_there = false;
         while let Some(topic_id) = topic_id(cluster, topic).await? {
             if Instant::now() >= deadline {
@@ -126,7 +126,8 @@ impl Canary {
             configs: vec![("message.timestamp.type".into(), "CreateTime".into())],
         };
         let connection = self.source.controller().await?;
-        let created = create_topic(&connection, &topic, false, self.request_timeout).await;
+        let validate_only = false;
+        let created = create_topic(&connection, &topic, validate_only, self.request_timeout).await;
         created.map_err(|error| refused(&self.source, &error, "Create"))?;
 
         self.source.set_topics([Arc::clone(&self.name)]);
@@ -246,7 +247,7 @@ impl Writer {
     /// Appends `count` records. Each has its own offset as its value. Returns the next offset when
     /// all in-sync replicas have them.
     pub(super) async fn write(&mut self, count: i64) -> Result<i64, StepError> {
-        let written = timeout(TIMEOUT, self.try_to_write(count)).await;
+        let written = timeout(CHANGE_TIMEOUT, self.try_to_write(count)).await;
         written.unwrap_or_else(|_| Err(StepError("the cluster takes no records".to_owned())))
     }
 
@@ -286,7 +287,7 @@ impl Writer {
 async fn with_retries<T, F: Future<Output = Result<T, StepError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, StepError> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,

@@ -46,7 +46,7 @@ pub enum DrillError {
     /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// Not one mirror.
+    /// The command line does not name exactly one mirror of the file.
     #[error(transparent)]
     Mirror(#[from] NotOneMirror),
     /// An address of a cluster is wrong.

@@ -44,7 +44,7 @@ struct Row<'f> {
     /// `None` if unknown.
     lag: Option<Duration>,
     /// Its open transactions, as lines; `None` if unknown.
-    open: Option<Vec<String>>,
+    open_transactions: Option<Vec<String>>,
     /// Its partitions that a stop leaves as they are, as lines.
     halted: Vec<String>,
 }
@@ -216,7 +216,7 @@ fn row<'f>(
             .map(|(_, loss)| missing_records(*loss))
             .sum(),
         lag: lags.map(longest),
-        open: transactions.map(|lines| lines.concat()),
+        open_transactions: transactions.map(|lines| lines.concat()),
         halted: halted(topic, |index| missing_records(loss_of(index))),
     })
 }
@@ -293,7 +293,10 @@ impl Losses<'_> {
     /// The records that a stop leaves out although the source responds, as lines.
     fn left_out(&self) -> impl Iterator<Item = String> {
         let halted = self.rows.iter().flat_map(|row| &row.halted);
-        let open = self.rows.iter().flat_map(|row| row.open.iter().flatten());
+        let open = self
+            .rows
+            .iter()
+            .flat_map(|row| row.open_transactions.iter().flatten());
         halted.chain(open).cloned()
     }
 
@@ -325,11 +328,14 @@ impl Losses<'_> {
                 row.topic.topic_name.to_string(),
                 row.records.to_string(),
                 seconds(row.lag),
-                transactions(row.open.as_ref().map(Vec::len)),
+                transactions(row.open_transactions.as_ref().map(Vec::len)),
             ]);
         }
 
-        let open = self.rows.iter().map(|row| row.open.as_ref().map(Vec::len));
+        let open = self
+            .rows
+            .iter()
+            .map(|row| row.open_transactions.as_ref().map(Vec::len));
         table.add_row([
             "total".to_owned(),
             self.records().to_string(),
@@ -440,7 +446,11 @@ impl Losses<'_> {
         }
 
         // A producer's commit is acknowledged before the partitions show it.
-        let is_open = |row: &&Row<'_>| row.open.as_ref().is_some_and(|open| !open.is_empty());
+        let is_open = |row: &&Row<'_>| {
+            row.open_transactions
+                .as_ref()
+                .is_some_and(|open| !open.is_empty())
+        };
         if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
             let topic = &row.topic.topic_name;
             errors.push(format!(

@@ -70,7 +70,7 @@ fn state_of_topic(topic: &DescribedMirrorTopic) -> PartitionState {
 }
 
 /// The table, with a final line feed.
-pub(super) fn in_rows(mirrors: &[Summary]) -> String {
+pub(super) fn table(mirrors: &[Summary]) -> String {
     if mirrors.is_empty() {
         return "No mirrors found\n".to_owned();
     }
@@ -137,7 +137,7 @@ mod tests {
         let found = summaries(listed, &[described]);
         let names: Vec<&str> = found.iter().map(|one| &*one.mirror.mirror_name).collect();
         assert_eq!(names, ["m", "new"]);
-        let table = in_rows(&found);
+        let table = table(&found);
         assert!(
             table.contains("2 MIRRORING, 1 STOPPING, 1 FAILED"),
             "{table}"

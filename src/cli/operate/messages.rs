@@ -17,25 +17,39 @@ pub(super) fn refusal(code: ErrorCode, message: Option<&str>) -> String {
 
 /// The meaning of a code for an operator.
 const fn explained(code: ErrorCode) -> Option<&'static str> {
-    Some(match code.0 {
-        3 => "this mirror has no such topic",
-        7 => "no answer in time; the change may have taken effect, check with truemirror describe",
-        14..=16 => {
+    Some(match code {
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "this mirror has no such topic",
+        ErrorCode::REQUEST_TIMED_OUT => {
+            "no answer in time; the change may have taken effect, check with truemirror describe"
+        }
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::NOT_COORDINATOR => {
             "the process that keeps the states of the mirror is not ready; try again in a few \
              seconds"
         }
-        42 => "the request is invalid",
-        124 => "the state changed in the meantime; check with truemirror describe and try again",
-        137 => "there is no such mirror; truemirror list shows all mirrors",
-        138 => "the topic belongs to another mirror that has not stopped it",
-        139 => "the topic does not belong to this mirror",
-        140 => "the topic is paused; resume it first",
-        141 => "the topic is not paused",
-        142 => "the topic is stopped or stopping",
-        143 => "the mirror has topics that are not stopped; stop them first",
-        144 => "your user has no right to do this",
-        145 => "the state of a partition does not allow this; check with truemirror describe",
-        146 => "the topic is not stopped",
+        ErrorCode::INVALID_REQUEST => "the request is invalid",
+        ErrorCode::FENCED_STATE_EPOCH => {
+            "the state changed in the meantime; check with truemirror describe and try again"
+        }
+        ErrorCode::UNKNOWN_CLUSTER_MIRROR => {
+            "there is no such mirror; truemirror list shows all mirrors"
+        }
+        ErrorCode::TOPIC_ALREADY_IN_CLUSTER_MIRROR => {
+            "the topic belongs to another mirror that has not stopped it"
+        }
+        ErrorCode::TOPIC_NOT_IN_CLUSTER_MIRROR => "the topic does not belong to this mirror",
+        ErrorCode::MIRROR_TOPIC_ALREADY_PAUSED => "the topic is paused; resume it first",
+        ErrorCode::MIRROR_TOPIC_NOT_PAUSED => "the topic is not paused",
+        ErrorCode::MIRROR_TOPIC_BEING_STOPPED => "the topic is stopped or stopping",
+        ErrorCode::CLUSTER_MIRROR_NOT_EMPTY => {
+            "the mirror has topics that are not stopped; stop them first"
+        }
+        ErrorCode::CLUSTER_MIRROR_AUTHORIZATION_FAILED => "your user has no right to do this",
+        ErrorCode::INVALID_CLUSTER_MIRROR_STATES => {
+            "the state of a partition does not allow this; check with truemirror describe"
+        }
+        ErrorCode::MIRROR_TOPIC_NOT_STOPPED => "the topic is not stopped",
         _ => return None,
     })
 }

@@ -67,7 +67,7 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
         json::mirrors(&summaries)
     } else {
         let silent_sources = gathered.mirrors.iter().filter_map(show::silent_source);
-        list::in_rows(&summaries) + &silent_sources.collect::<String>()
+        list::table(&summaries) + &silent_sources.collect::<String>()
     };
     print(&text)?;
     Ok(true)

@@ -89,7 +89,7 @@ pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>], verbose: bool) ->
     } else {
         partition_table(rows) + &topic_notes(rows, verbose)
     };
-    append_errors(&mut out, gathered);
+    append_mirror_notes(&mut out, gathered);
     out
 }
 
@@ -306,7 +306,7 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
         out.push_str(&format!("{topic}: {message}\n"));
     }
 
-    append_errors(&mut out, gathered);
+    append_mirror_notes(&mut out, gathered);
     out
 }
 
@@ -337,8 +337,8 @@ fn failure_table(rows: &[Row<'_>]) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// Errors of whole mirrors and processes.
-fn append_errors(out: &mut String, gathered: &Gathered) {
+/// The errors, the switch, the write fence and the pair of each mirror, and the silent processes.
+fn append_mirror_notes(out: &mut String, gathered: &Gathered) {
     for mirror in &gathered.mirrors {
         let name = &mirror.mirror_name;
         let message = mirror.error_message.as_deref();

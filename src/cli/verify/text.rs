@@ -9,7 +9,7 @@ use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport, VerifyRe
 use super::Verified;
 
 /// Tables with more rows leave out equal partitions.
-const ALL_ROWS: usize = 30;
+const MOST_ROWS_WITH_EQUAL: usize = 30;
 
 /// Maximum of rows and of explained partitions.
 const MOST_ROWS: usize = 100;
@@ -43,7 +43,7 @@ fn shown_partitions(report: &VerifyReport) -> Vec<&PartitionReport> {
     // A stable sort keeps the order of topics within a class.
     rows.sort_by_key(|partition| class(partition));
 
-    if rows.len() > ALL_ROWS {
+    if rows.len() > MOST_ROWS_WITH_EQUAL {
         rows.retain(|partition| class(partition) != Class::Equal);
         rows.truncate(MOST_ROWS);
     }
@@ -163,7 +163,7 @@ fn summary(report: &VerifyReport) -> String {
     };
     let mut text = format!(
         "{} partitions, {} records ({}) in {:.1} s: ",
-        counted(report.partitions.len()),
+        with_separators(report.partitions.len()),
         HumanCount(report.records()),
         DecimalBytes(report.bytes()),
         report.duration.as_secs_f64()
@@ -180,7 +180,7 @@ fn summary(report: &VerifyReport) -> String {
         ]
         .into_iter()
         .filter(|(number, _)| *number > 0)
-        .map(|(number, what)| format!("{} {what}", counted(number)))
+        .map(|(number, what)| format!("{} {what}", with_separators(number)))
         .collect();
         text.push_str(&errors.join(", "));
     }
@@ -198,7 +198,7 @@ fn summary(report: &VerifyReport) -> String {
     text
 }
 
-fn counted(number: usize) -> HumanCount {
+fn with_separators(number: usize) -> HumanCount {
     HumanCount(u64::try_from(number).unwrap_or(u64::MAX))
 }
 

@@ -97,20 +97,8 @@ pub(super) async fn read(
         };
 
         if end < source.log_start {
-            let state = recorded(pair, &name.topic, name.partition);
-            let is_first_copy = end == 0 || state == Some(PartitionState::LogTruncation);
-            let kind = if is_first_copy {
-                Kind::Prefix
-            } else {
-                Kind::Gap
-            };
             let of_topic = parts.entry(Arc::clone(&name.topic)).or_default();
-            of_topic.push(Part {
-                partition: name.partition,
-                stretch: Stretch::between(kind, end, source.log_start),
-                is_cleanable: false,
-                source_offsets: width(&(source.log_start..source.last_stable)),
-            });
+            of_topic.push(up_to_log_start(pair, name, source, end));
         }
 
         let range = end.max(source.log_start)..source.last_stable;
@@ -125,29 +113,31 @@ pub(super) async fn read(
     let behind = behind_horizons(pair.source, &uncopied, &samples).await;
 
     let mut unsampled = Vec::new();
-    for rest in uncopied {
-        let Some(sample) = samples.get(&rest.topic) else {
-            unsampled.push(rest.topic);
+    for remainder in uncopied {
+        let Some(sample) = samples.get(&remainder.topic) else {
+            unsampled.push(remainder.topic);
             continue;
         };
         if sample.missing == 0 {
             continue;
         }
 
-        for (partition, range) in &rest.ranges {
-            let state = recorded(pair, &rest.topic, *partition);
-            let is_new = deleted.contains(&rest.topic)
-                || state.is_none_or(|state| state == PartitionState::LogTruncation);
-            parts
-                .entry(Arc::clone(&rest.topic))
-                .or_default()
-                .push(Part {
-                    partition: *partition,
-                    stretch: sample.stretch(width(range)),
-                    is_cleanable: rest.is_compacted && is_new,
-                    source_offsets: width(range),
-                });
-        }
+        let is_deleted = deleted.contains(&remainder.topic);
+        let holes = remainder.ranges.iter().map(|(partition, range)| {
+            let state = recorded_state(pair, &remainder.topic, *partition);
+            let is_new =
+                is_deleted || state.is_none_or(|state| state == PartitionState::LogTruncation);
+            Part {
+                partition: *partition,
+                stretch: sample.stretch(width(range)),
+                is_cleanable: remainder.is_compacted && is_new,
+                source_offsets: width(range),
+            }
+        });
+        parts
+            .entry(Arc::clone(&remainder.topic))
+            .or_default()
+            .extend(holes);
     }
 
     let default_replicas = if parts.is_empty() {
@@ -174,6 +164,24 @@ pub(super) async fn read(
     }
 }
 
+/// The prefix or the gap between the end of a copy and the log start of its source.
+fn up_to_log_start(pair: &Pair<'_>, name: &TopicPartition, source: &Ends, copy_end: i64) -> Part {
+    let state = recorded_state(pair, &name.topic, name.partition);
+    let is_first_copy = copy_end == 0 || state == Some(PartitionState::LogTruncation);
+    let kind = if is_first_copy {
+        Kind::Prefix
+    } else {
+        Kind::Gap
+    };
+
+    Part {
+        partition: name.partition,
+        stretch: Stretch::between(kind, copy_end, source.log_start),
+        is_cleanable: false,
+        source_offsets: width(&(source.log_start..source.last_stable)),
+    }
+}
+
 /// [`TopicStretches::behind_horizon`] of each compacted topic with holes.
 async fn behind_horizons(
     source: &Connected,
@@ -181,12 +189,12 @@ async fn behind_horizons(
     samples: &BTreeMap<Arc<str>, Sample>,
 ) -> BTreeMap<Arc<str>, i64> {
     let mut searches = Vec::new();
-    for rest in uncopied {
-        let sample = samples.get(&rest.topic);
-        if rest.is_compacted && sample.is_some_and(|sample| sample.missing > 0) {
+    for remainder in uncopied {
+        let sample = samples.get(&remainder.topic);
+        if remainder.is_compacted && sample.is_some_and(|sample| sample.missing > 0) {
             searches.push(async {
-                let percent = behind_horizon(source, rest).await.unwrap_or(0);
-                (Arc::clone(&rest.topic), percent)
+                let percent = behind_horizon(source, remainder).await.unwrap_or(0);
+                (Arc::clone(&remainder.topic), percent)
             });
         }
     }
@@ -231,7 +239,7 @@ fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition>
 }
 
 /// The state of a partition in the state topic. For a FAILED partition, the state of its retry.
-fn recorded(pair: &Pair<'_>, topic: &Arc<str>, partition: i32) -> Option<PartitionState> {
+fn recorded_state(pair: &Pair<'_>, topic: &Arc<str>, partition: i32) -> Option<PartitionState> {
     let key = MirrorPartition::new(&pair.mirror.name.as_str().into(), topic, partition);
     let value = pair.states.partition(&key)?;
     Some(match value.state {

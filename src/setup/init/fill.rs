@@ -19,7 +19,7 @@ use super::{InitError, print};
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most topics that get a line of their own.
-const SHOWN: usize = 10;
+const SHOWN_TOPICS: usize = 10;
 
 /// Prints nothing if the mirror has no such offsets worth a line.
 pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {
@@ -71,15 +71,15 @@ fn lines_of(costs: Costs) -> Vec<String> {
     topics.retain(|cost| cost.is_notable());
     topics.sort_by_key(|cost| (cost.refusal.is_none(), Reverse(cost.time)));
 
-    let shown = topics.iter().take(SHOWN);
+    let shown = topics.iter().take(SHOWN_TOPICS);
     let mut lines: Vec<String> = shown
         .map(|cost| match cost.refusal {
             Some(_) => format!("{} would be FAILED: {}", cost.topic, cost.found),
             None => format!("{}: {}", cost.topic, cost.found),
         })
         .collect();
-    if topics.len() > SHOWN {
-        let more = topics.len().saturating_sub(SHOWN);
+    if topics.len() > SHOWN_TOPICS {
+        let more = topics.len().saturating_sub(SHOWN_TOPICS);
         lines.push(format!("truemirror check shows {more} more"));
     }
 

@@ -15,8 +15,7 @@ use truemirror_terminal::output::{abridged, counted};
 use super::security::Keys;
 use crate::quoting::{key, value};
 
-/// The most names in one comment.
-const NAMED: usize = 20;
+const NAMES_PER_COMMENT: usize = 20;
 
 /// One cluster: its connection settings and its metadata.
 #[derive(Debug)]
@@ -209,7 +208,7 @@ fn name_line(draft: &Draft, side: Side) -> String {
 
 /// Without `--copy-acls`, the table is a comment if both clusters may have an authorizer.
 fn acl_table(draft: &Draft, destination: &Detected) -> String {
-    let off = if draft.settings.copies_acls {
+    let comment_mark = if draft.settings.copies_acls {
         ""
     } else if draft.source.may_hide_topics && destination.may_hide_topics {
         "# "
@@ -217,8 +216,8 @@ fn acl_table(draft: &Draft, destination: &Detected) -> String {
         return String::new();
     };
     format!(
-        "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a \
-         switch\n{off}include = [\"*\"]\n"
+        "\n{comment_mark}[mirror.acls]   # copies the ACLs, so that applications can work after a \
+         switch\n{comment_mark}include = [\"*\"]\n"
     )
 }
 
@@ -302,7 +301,7 @@ fn comment(text: &str) -> String {
 
 /// The first names, and the number of the others.
 pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
-    abridged(names, NAMED)
+    abridged(names, NAMES_PER_COMMENT)
 }
 
 /// One line for each pattern, with what it matches now.

@@ -105,11 +105,11 @@ pub(super) fn needed<'c>(
                 OnDivergence::Fail if extras.failback => OnDivergence::Recreate,
                 policy => policy,
             },
-            from: version_of(endpoint.servers),
-            to: version_of(&config.destination.bootstrap_servers),
+            source_version: version_of(endpoint.servers),
+            destination_version: version_of(&config.destination.bootstrap_servers),
         };
-        forth.as_source(&mut at_source);
-        forth.as_destination(&mut at_destination);
+        forth.add_source_rights(&mut at_source);
+        forth.add_destination_rights(&mut at_destination);
 
         if extras.failback {
             let back = Direction {
@@ -118,12 +118,12 @@ pub(super) fn needed<'c>(
                 } else {
                     OnDivergence::Recreate
                 },
-                from: forth.to,
-                to: forth.from,
+                source_version: forth.destination_version,
+                destination_version: forth.source_version,
                 ..forth
             };
-            back.as_source(&mut at_destination);
-            back.as_destination(&mut at_source);
+            back.add_source_rights(&mut at_destination);
+            back.add_destination_rights(&mut at_source);
             if extras.back_takes_over {
                 add_takeovers(&mut at_source);
             }
@@ -152,12 +152,12 @@ struct Direction<'c> {
     mirror: &'c Mirror,
     extras: Extras,
     on_divergence: OnDivergence,
-    from: Version,
-    to: Version,
+    source_version: Version,
+    destination_version: Version,
 }
 
 impl Direction<'_> {
-    fn as_source(&self, rights: &mut Rights) {
+    fn add_source_rights(&self, rights: &mut Rights) {
         let mirror = self.mirror;
         let topics = Scope::of_all(&mirror.topics.filter.include);
         rights.add(Kind::Topic, &topics, ORIGINAL);
@@ -167,7 +167,7 @@ impl Direction<'_> {
 
         let groups = self.groups();
         rights.add(Kind::Group, &groups, &[DESCRIBE]);
-        if self.from == Version::Current {
+        if self.source_version == Version::Current {
             rights.add(Kind::Group, &groups, &[DESCRIBE_CONFIGS]);
         }
 
@@ -184,15 +184,15 @@ impl Direction<'_> {
         }
 
         if self.extras.drill {
-            rights.add(Kind::Topic, &[of_drills()], ORIGINAL);
-            rights.add(Kind::Topic, &[of_drills()], &[CREATE, WRITE, DELETE]);
+            rights.add(Kind::Topic, &[drill_scope()], ORIGINAL);
+            rights.add(Kind::Topic, &[drill_scope()], &[CREATE, WRITE, DELETE]);
             if mirror.groups.sync {
-                rights.add(Kind::Group, &[of_drills()], &[READ]);
+                rights.add(Kind::Group, &[drill_scope()], &[READ]);
             }
         }
     }
 
-    fn as_destination(&self, rights: &mut Rights) {
+    fn add_destination_rights(&self, rights: &mut Rights) {
         let mirror = self.mirror;
         let filter = &mirror.topics.filter;
         let topics: Vec<_> = Scope::of_all(&filter.include)
@@ -203,7 +203,7 @@ impl Direction<'_> {
         let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
         rights.add(Kind::Topic, &[self.state_topic()], &state);
 
-        let rescue: Vec<Scope> = topics.iter().map(of_rescue_topics).collect();
+        let rescue: Vec<Scope> = topics.iter().map(rescue_scope).collect();
         match (self.on_divergence, mirror.policy.rescue) {
             (OnDivergence::Fail, _) | (OnDivergence::Truncate, false) => {}
             (_, true) => rights.add(Kind::Topic, &rescue, &[CREATE, WRITE, READ, DESCRIBE]),
@@ -225,7 +225,7 @@ impl Direction<'_> {
         if mirror.pair.is_some() {
             rights.add(Kind::Group, &groups, &[DELETE]);
         }
-        if self.from.min(self.to) == Version::Current {
+        if self.source_version.min(self.destination_version) == Version::Current {
             rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
         }
         // After a truncation and on a way back, truemirror moves back every group that would skip
@@ -236,7 +236,7 @@ impl Direction<'_> {
         }
 
         // Brokers show ClusterAction only to a principal with Describe, which Alter implies.
-        let markers: &[Operation] = match self.to {
+        let markers: &[Operation] = match self.destination_version {
             Version::Before3_8 => &[CLUSTER_ACTION, DESCRIBE],
             Version::Before4 | Version::Current => &[ALTER],
         };
@@ -255,8 +255,8 @@ impl Direction<'_> {
         }
 
         if self.extras.drill {
-            rights.add(Kind::Topic, &[of_drills()], COPY);
-            rights.add(Kind::Group, &[of_drills()], &[READ]);
+            rights.add(Kind::Topic, &[drill_scope()], COPY);
+            rights.add(Kind::Group, &[drill_scope()], &[READ]);
         }
     }
 
@@ -273,11 +273,11 @@ impl Direction<'_> {
     }
 }
 
-fn of_drills() -> Scope {
+fn drill_scope() -> Scope {
     Scope::Prefix(drill::PREFIX.to_owned())
 }
 
-fn of_rescue_topics(topics: &Scope) -> Scope {
+fn rescue_scope(topics: &Scope) -> Scope {
     match topics {
         Scope::Name(name) => Scope::Prefix(rescue_prefix(name)),
         Scope::Prefix(prefix) => Scope::Prefix(prefix.chars().take(KEPT_IN_RESCUE_NAME).collect()),
