@@ -202,7 +202,7 @@ impl World {
     async fn overtake(&mut self, write: fn(&mut Self)) {
         let owner = self.owner;
         self.note(format!("process {owner} is frozen"));
-        self.processes[owner].freeze(true);
+        self.processes[owner].freeze();
         // A fetch in flight still gets the first records.
         for _ in 0..3 {
             write(self);
@@ -273,7 +273,7 @@ impl World {
             0 => self.restart(process),
             1 => {
                 self.note(format!("process {process} is frozen"));
-                self.processes[process].freeze(true);
+                self.processes[process].freeze();
             }
             2 => self.thaw(process),
             3 => {
@@ -319,7 +319,7 @@ impl World {
     }
 
     fn thaw(&mut self, process: usize) {
-        if self.processes[process].freeze(false) {
+        if self.processes[process].thaw() {
             self.note(format!("process {process} goes on"));
         }
         self.processes[process].assign(process == self.owner);
@@ -370,7 +370,7 @@ impl World {
         let from = self.owner;
         let to = 1 - self.owner;
         self.note(format!("process {from} is frozen beyond its session"));
-        self.processes[from].freeze(true);
+        self.processes[from].freeze();
         self.processes[from].expire();
         sleep(Duration::from_secs(10)).await;
 
@@ -382,7 +382,7 @@ impl World {
         self.pause(40_000).await;
 
         self.note(format!("process {from} wakes up"));
-        self.processes[from].freeze(false);
+        self.processes[from].thaw();
         self.pause(3_000).await;
         if self.chance(30) {
             self.processes[to].release().await;

@@ -191,9 +191,13 @@ impl Process {
         *self.frozen.borrow()
     }
 
-    /// Stops the process, or lets it go on. True if that is news.
-    pub(super) fn freeze(&self, is_frozen: bool) -> bool {
-        self.frozen.send_replace(is_frozen) != is_frozen
+    pub(super) fn freeze(&self) {
+        self.frozen.send_replace(true);
+    }
+
+    /// Lets the process go on. True if it was frozen.
+    pub(super) fn thaw(&self) -> bool {
+        self.frozen.send_replace(false)
     }
 }
 

@@ -263,7 +263,7 @@ impl World {
     async fn stop_beside_frozen_owner(&mut self) {
         let from = self.owner;
         self.note(format!("process {from} is frozen beyond its session"));
-        self.processes[from].freeze(true);
+        self.processes[from].freeze();
         self.processes[from].expire();
         if self.chance(50) {
             self.write_plain();
@@ -274,7 +274,7 @@ impl World {
         self.settles(PartitionState::Stopped).await;
         self.write_plain();
         self.note(format!("process {from} wakes up"));
-        self.processes[from].freeze(false);
+        self.processes[from].thaw();
         self.write_after_stop().await;
     }
 }
