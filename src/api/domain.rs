@@ -16,8 +16,8 @@ pub mod address {
 
 pub mod align {
     pub use truemirror_domain::records::align::{
-        AlignFailure, COMPARED_OFFSETS, CommonRecords as Shared, Ends, InitialCheck, OnGap,
-        Ownership, judge_ends as first_look,
+        AlignFailure, BothLogEnds as Ends, COMPARED_OFFSETS, CommonRecords as Shared, InitialCheck,
+        OnGap, Ownership, judge_ends as first_look,
     };
 
     pub use crate::legacy::logs::first_difference;

@@ -11,7 +11,9 @@ use truemirror_domain::shard::{
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::Commands;
-use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use truemirror_domain::state_topic::group_records::{
+    GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
+};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::source_watch::SourceWatch;
@@ -272,7 +274,7 @@ decisions! {
         mirror: &Arc<str>,
         topic: Arc<str>,
         ids: BySide<TopicId>,
-        offsets: Ends
+        offsets: OffsetsByPartition
     ) -> bool {
         let noted = draft.note(&NoteKind::LateStart.of(mirror, &topic));
         if noted.and_then(Note::late_start).is_some_and(|start| start.is_about(ids)) {
@@ -378,7 +380,7 @@ decisions! {
     fn write_groups(
         draft,
         mirror: &Arc<str>,
-        inherited: BTreeMap<Arc<str>, Ends>,
+        inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
         changes: Vec<(GroupKey, Option<GroupValue>)>
     ) -> bool {
         draft.write_groups(mirror, &inherited, changes)
@@ -386,7 +388,7 @@ decisions! {
 
     /// See `Draft::inherit_commits`.
     #[doc(hidden)]
-    fn inherit_commits(draft, mirror: &Arc<str>, topic: Arc<str>, ends: Ends) -> () {
+    fn inherit_commits(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
         draft.inherit_commits(mirror, &topic, &ends);
     }
 }

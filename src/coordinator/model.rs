@@ -14,7 +14,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::records::compaction::Compaction;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords};
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
 use truemirror_domain::state_topic::route;
@@ -222,7 +222,7 @@ impl ReadModel {
 
     /// The values of [`Note::FirstEnds`], by topic.
     #[doc(hidden)]
-    pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+    pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
         self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
     }
 

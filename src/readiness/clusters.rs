@@ -8,7 +8,7 @@ use futures::future::join;
 use tokio::time::timeout;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_scram_users;
@@ -22,7 +22,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::Depth;
 
 /// By topic: the high watermarks of its partitions.
-pub(crate) type TopicEnds = BTreeMap<Arc<str>, Ends>;
+pub(crate) type TopicEnds = BTreeMap<Arc<str>, OffsetsByPartition>;
 
 /// Who may do what at a cluster.
 pub(crate) struct Access {

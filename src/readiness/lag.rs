@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 
 use crate::clusters::TopicEnds;
 
-pub(crate) fn sum_of_ends(ends: &Ends) -> i64 {
+pub(crate) fn sum_of_ends(ends: &OffsetsByPartition) -> i64 {
     ends.values().copied().fold(0, i64::saturating_add)
 }
 
@@ -37,7 +37,7 @@ impl CopyProgress<'_> {
     }
 
     /// The offsets that a copy lacks below the ends that its source had when the copy began.
-    pub(crate) fn rest_of_first_copy(&self, topic: &str, first_ends: &Ends) -> i64 {
+    pub(crate) fn rest_of_first_copy(&self, topic: &str, first_ends: &OffsetsByPartition) -> i64 {
         // A source that has lost its tail ends below its first ends, which no copy can reach then.
         let source_ends = self.ends.source.get(topic);
         let has_caught_up = source_ends.is_some_and(|ends| self.missing_below(topic, ends) == 0);
@@ -47,7 +47,7 @@ impl CopyProgress<'_> {
         self.missing_below(topic, first_ends)
     }
 
-    fn missing_below(&self, topic: &str, ends: &Ends) -> i64 {
+    fn missing_below(&self, topic: &str, ends: &OffsetsByPartition) -> i64 {
         let copy = if self.active_at_source.contains(topic) {
             self.ends.destination.get(topic)
         } else {
@@ -69,7 +69,7 @@ mod tests {
     /// The ends of the partitions of a topic; `None` if they are unknown.
     type Row = Option<&'static [i64]>;
 
-    fn ends(offsets: &[i64]) -> Ends {
+    fn ends(offsets: &[i64]) -> OffsetsByPartition {
         (0..).zip(offsets.iter().copied()).collect()
     }
 

@@ -7,7 +7,7 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
-    AlignFailure, CommonRecords, Ends, InitialCheck, Ownership, judge_ends,
+    AlignFailure, BothLogEnds, CommonRecords, InitialCheck, Ownership, judge_ends,
 };
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
@@ -147,7 +147,7 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
 impl Request {
     async fn compare(&self, bounds: Bounds) -> Result<EqualLogs, AlignError> {
         let leader_epoch = bounds.source_leader_epoch;
-        let ends = Ends {
+        let ends = BothLogEnds {
             source_log_start_offset: bounds.source_log_start_offset,
             source_log_end_offset: bounds.source_log_end_offset,
             destination_log_start_offset: bounds.destination_log_start_offset,
@@ -177,7 +177,7 @@ impl Request {
         };
 
         let start = ends.destination_log_start_offset;
-        let ends = Ends {
+        let ends = BothLogEnds {
             destination_log_start_offset: start.min(source_end),
             destination_log_end_offset: source_end,
             ..ends
@@ -194,7 +194,7 @@ impl Request {
     }
 
     /// True if the destination has nothing but control records of a stop behind the source's end.
-    async fn is_ahead_by_stop(&self, ends: &Ends) -> Result<bool, AlignError> {
+    async fn is_ahead_by_stop(&self, ends: &BothLogEnds) -> Result<bool, AlignError> {
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
         let is_recorded = self.common.is_of_stop(source_end)
@@ -296,7 +296,7 @@ impl Request {
     /// ends were read.
     async fn compare_ends(
         &self,
-        ends: Ends,
+        ends: BothLogEnds,
         leader_epoch: LeaderEpoch,
     ) -> Result<EqualLogs, AlignError> {
         let start = ends.destination_log_start_offset;
@@ -407,7 +407,10 @@ impl Request {
 
     /// Judges the destination's records below the source's log start, which the mirror would
     /// remove. No equal record vouches for them.
-    async fn judge_uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
+    async fn judge_uncompared(
+        &self,
+        ends: &BothLogEnds,
+    ) -> Result<Option<AlignFailure>, AlignError> {
         let source_start = ends.source_log_start_offset;
         let start = ends.destination_log_start_offset;
         let end = ends.destination_log_end_offset;
@@ -434,7 +437,7 @@ impl Request {
 
     /// The ends without the first records of the source, if the destination had these records and
     /// its retention has removed them.
-    async fn without_removed(&self, ends: Ends) -> Result<Ends, AlignError> {
+    async fn without_removed(&self, ends: BothLogEnds) -> Result<BothLogEnds, AlignError> {
         let end = ends
             .destination_log_start_offset
             .min(ends.source_log_end_offset);

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupValue, OwnCommits};
+use truemirror_domain::state_topic::group_records::{
+    GroupKey, GroupValue, OffsetsByPartition, OwnCommits,
+};
 
 use super::bounded::{DecodeError, Reader, Writer};
 use super::schema::{Field, Layout};
@@ -127,7 +129,7 @@ pub(super) fn take_value(
             })
         }
         INHERITED => {
-            let ends: Ends = from_fields(&InheritedFields::decode(layout, r)?.ends);
+            let ends: OffsetsByPartition = from_fields(&InheritedFields::decode(layout, r)?.ends);
             GroupValue::Inherited(ends)
         }
         _ => GroupValue::Configs(ConfigsFields::decode(layout, r)?.keys.into_iter().collect()),
@@ -145,7 +147,7 @@ mod tests {
     #[test]
     fn records_about_groups_keep_their_bytes() {
         let (topic, group): (Arc<str>, Arc<str>) = ("t".into(), "g".into());
-        let ends = Ends::from([(2, 5)]);
+        let ends = OffsetsByPartition::from([(2, 5)]);
         let own = OwnCommits::inherited([(2, 7)], &ends);
         let offset = |offset| [0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, offset, 0];
         let commits = [

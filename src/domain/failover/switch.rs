@@ -32,7 +32,7 @@ const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// The ends of one partition at both clusters, as a switch compares them. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct SwitchEnds {
     /// The last stable offset of the source.
     pub stable: i64,
     /// The log end of the source's leader. It includes records that are not replicated yet.
@@ -44,7 +44,7 @@ pub struct Ends {
 }
 
 /// The ends of all partitions of a switch.
-pub type Logs = BTreeMap<TopicPartition, Ends>;
+pub type Logs = BTreeMap<TopicPartition, SwitchEnds>;
 
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,11 +112,11 @@ struct Laggards<'l> {
     /// The name of the first partition, and the number of the others.
     names: String,
     /// The ends of the first partition.
-    ends: &'l Ends,
+    ends: &'l SwitchEnds,
 }
 
 impl<'l> Laggards<'l> {
-    fn find(logs: &'l Logs, lags: impl Fn(&TopicPartition, &Ends) -> bool) -> Option<Self> {
+    fn find(logs: &'l Logs, lags: impl Fn(&TopicPartition, &SwitchEnds) -> bool) -> Option<Self> {
         let mut lagging = logs.iter().filter(|(name, ends)| lags(name, ends));
         let (name, ends) = lagging.next()?;
         let names = match lagging.count() {
@@ -275,7 +275,7 @@ impl Progress {
     fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> Task {
         let baseline = self.baseline(&logs, now);
         let still_for = asked_at.saturating_sub(baseline.known_since);
-        let has_moved = |name: &TopicPartition, ends: &Ends| {
+        let has_moved = |name: &TopicPartition, ends: &SwitchEnds| {
             baseline
                 .logs
                 .get(name)
@@ -297,7 +297,8 @@ impl Progress {
         }
 
         // The copy may end with the control record of an earlier stop.
-        let differs = |ends: &Ends| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
+        let differs =
+            |ends: &SwitchEnds| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
         if let Some(unequal) = Laggards::find(&logs, |_, ends| differs(ends)) {
             self.step = SwitchStep::Records;
             return self.wait(unequal.unequal_reason());
@@ -328,7 +329,8 @@ impl Progress {
     /// The source is quiet, and the copy has every record. The stop follows only in `Compare`, when
     /// the commits were copied and no end has moved since.
     fn copy_commits_or_stop(&mut self, logs: &Logs, now: Duration) -> Task {
-        let is_unrecorded = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
+        let is_unrecorded =
+            |ends: &SwitchEnds| ends.recorded.is_some_and(|recorded| recorded < ends.end);
         let unrecorded = Laggards::find(logs, |_, ends| is_unrecorded(ends)).map(|laggards| {
             let names = laggards.names;
             format!("the owner of {names} has not recorded the end of the copy")
@@ -397,7 +399,7 @@ mod tests {
         [stable, end, copied]: [i64; 3],
         recorded: Option<i64>,
     ) -> Task {
-        let ends = Ends {
+        let ends = SwitchEnds {
             stable,
             end,
             copied,

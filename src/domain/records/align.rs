@@ -14,7 +14,7 @@ pub const COMPARED_OFFSETS: i64 = 1_000;
 
 /// Starts and ends of both logs. `_end` offsets are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct BothLogEnds {
     /// First offset of the source.
     pub source_log_start_offset: i64,
     /// The source leader's log end. A copy can never be ahead of it.
@@ -47,12 +47,12 @@ impl CommonRecords {
     /// The ends as if the source began where the destination does, if only the destination's own
     /// retention has removed the records in front. Any other removal stays visible, and
     /// [`judge_ends`] refuses it.
-    pub fn without_removed(self, ends: Ends) -> Ends {
+    pub fn without_removed(self, ends: BothLogEnds) -> BothLogEnds {
         let start = ends.destination_log_start_offset;
         if start > self.removable_below() {
             return ends;
         }
-        Ends {
+        BothLogEnds {
             source_log_start_offset: ends.source_log_start_offset.max(start),
             ..ends
         }
@@ -242,8 +242,8 @@ impl AlignFailure {
 
 /// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the
 /// source's end, if the destination is ahead.
-pub fn judge_ends(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
-    let Ends {
+pub fn judge_ends(ends: &BothLogEnds, ahead_by: ProducerId) -> InitialCheck {
+    let BothLogEnds {
         source_log_start_offset: source_start,
         source_log_end_offset: source_end,
         destination_log_start_offset: destination_start,
@@ -345,8 +345,8 @@ mod tests {
     const OURS: ProducerId = ProducerId(7);
     const THEIRS: ProducerId = ProducerId(-1);
 
-    fn ends(source: (i64, i64), destination: (i64, i64)) -> Ends {
-        Ends {
+    fn ends(source: (i64, i64), destination: (i64, i64)) -> BothLogEnds {
+        BothLogEnds {
             source_log_start_offset: source.0,
             source_log_end_offset: source.1,
             destination_log_start_offset: destination.0,
@@ -453,7 +453,7 @@ mod tests {
 
     #[test]
     fn an_open_transaction_stops_first() {
-        let open = Ends {
+        let open = BothLogEnds {
             destination_last_stable_offset: 5,
             ..ends((0, 3), (0, 9))
         };

@@ -7,7 +7,7 @@
 
 use super::align::CommonRecords;
 use crate::side::BySide;
-use crate::state_topic::group_records::Ends;
+use crate::state_topic::group_records::OffsetsByPartition;
 use crate::state_topic::short_id::ShortId;
 use crate::types::TopicId;
 
@@ -19,17 +19,17 @@ pub const ALL_OFFSETS: i64 = i64::MAX;
 pub struct Compaction {
     pub ids: BySide<ShortId>,
     /// The ends of the partitions when the compaction ended. Empty while the note is open.
-    pub ends: Ends,
+    pub ends: OffsetsByPartition,
 }
 
 impl Compaction {
     /// The note of a topic that is compacted now.
     pub fn open(ids: BySide<TopicId>) -> Self {
-        Self::closed(Ends::new(), ids)
+        Self::closed(OffsetsByPartition::new(), ids)
     }
 
     /// The note of a topic whose compaction has ended when its partitions had these `ends`.
-    pub fn closed(ends: Ends, ids: BySide<TopicId>) -> Self {
+    pub fn closed(ends: OffsetsByPartition, ids: BySide<TopicId>) -> Self {
         Self {
             ids: ids.map(ShortId::from),
             ends,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::{Draft, Shard};
 use crate::state_topic::group_records::{
-    ANY_OFFSET, Ends, GroupKey, GroupRecords, GroupValue, inherited_topics, keep_lower,
+    ANY_OFFSET, GroupKey, GroupRecords, GroupValue, OffsetsByPartition, inherited_topics,
+    keep_lower,
 };
 use crate::state_topic::values::{StateKey, StateValue};
 
@@ -77,7 +78,7 @@ impl Draft<'_> {
         self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
     }
 
-    fn inherited(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+    fn inherited(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
         let first = GroupKey::Inherited { topic: "".into() };
         let fits = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
         inherited_topics(&self.group_range(mirror, first, fits))
@@ -98,7 +99,7 @@ impl Draft<'_> {
     pub fn write_groups(
         &mut self,
         mirror: &Arc<str>,
-        inherited: &BTreeMap<Arc<str>, Ends>,
+        inherited: &BTreeMap<Arc<str>, OffsetsByPartition>,
         changes: Vec<(GroupKey, Option<GroupValue>)>,
     ) -> bool {
         let exists = self.mirror(mirror).is_some_and(|mirror| !mirror.deleting);
@@ -115,7 +116,12 @@ impl Draft<'_> {
     /// Records that the copy of a topic starts at `ends`, and that all commits at the destination
     /// date from before the copy.
     #[doc(hidden)]
-    pub fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
+    pub fn inherit_commits(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        ends: &OffsetsByPartition,
+    ) {
         let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
         keep_lower(&mut lowest, ends);
 
@@ -167,7 +173,7 @@ mod tests {
         let [mirror, cut, other, idle, busy]: [Arc<str>; 5] =
             ["m", "cut", "other", "idle", "busy"].map(Arc::from);
         let commits = |offset| {
-            let own = OwnCommits::inherited([(0, offset)], &Ends::from([(0, 50)]));
+            let own = OwnCommits::inherited([(0, offset)], &OffsetsByPartition::from([(0, 50)]));
             Some(GroupValue::Commits(own))
         };
         let changes = vec![
@@ -181,20 +187,20 @@ mod tests {
             assert!(!draft.write_groups(&mirror, &none, changes.clone()));
             draft.remember_mirror(&mirror, &"source".into(), false, 0);
             assert!(draft.write_groups(&mirror, &none, changes.clone()));
-            draft.inherit_commits(&mirror, &cut, &Ends::from([(0, 80), (1, 9)]));
+            draft.inherit_commits(&mirror, &cut, &OffsetsByPartition::from([(0, 80), (1, 9)]));
             draft.group_records(&mirror)
         });
         assert_eq!(own_commits(&records, &cut, &idle), None);
         assert!(own_commits(&records, &other, &idle).is_some());
         let limits = &own_commits(&records, &cut, &busy).unwrap().limits;
-        assert_eq!(*limits, Ends::from([(0, 50), (1, 9)]));
+        assert_eq!(*limits, OffsetsByPartition::from([(0, 50), (1, 9)]));
         let records = change(&mut shard, |draft| {
-            draft.inherit_commits(&mirror, &cut, &Ends::from([(0, 90), (1, 5)]));
+            draft.inherit_commits(&mirror, &cut, &OffsetsByPartition::from([(0, 90), (1, 5)]));
             // This caller has read the records before the cut.
             assert!(!draft.write_groups(&mirror, &none, changes));
             draft.group_records(&mirror)
         });
-        let inherited = [(cut, Ends::from([(0, 80), (1, 5)]))];
+        let inherited = [(cut, OffsetsByPartition::from([(0, 80), (1, 5)]))];
         assert_eq!(inherited_topics(&records), inherited.into());
         change(&mut shard, |draft| draft.forget_mirror(&mirror));
         assert!(shard.is_empty());

@@ -7,8 +7,8 @@ use std::sync::Arc;
 /// In place of an offset in [`OwnCommits::offsets`]: every offset of the partition.
 pub(crate) const ANY_OFFSET: i64 = -1;
 
-/// An end offset for each of some partitions of a topic.
-pub type Ends = BTreeMap<i32, i64>;
+/// An offset for each of some partitions of a topic, such as the ends of their logs.
+pub type OffsetsByPartition = BTreeMap<i32, i64>;
 
 /// The records of one mirror.
 pub type GroupRecords = BTreeMap<GroupKey, GroupValue>;
@@ -40,7 +40,7 @@ pub enum GroupKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupValue {
     /// Of [`GroupKey::Inherited`]: the ends of the logs at the start of the copy, by partition.
-    Inherited(Ends),
+    Inherited(OffsetsByPartition),
     /// Of [`GroupKey::Commits`].
     Commits(OwnCommits),
     /// Of [`GroupKey::Configs`]: the keys that truemirror has copied, or is about to copy.
@@ -55,13 +55,16 @@ pub struct OwnCommits {
     pub offsets: BTreeSet<(i32, i64)>,
     /// By partition, the offset to which the group must go back. The records that it has read from
     /// there on are gone.
-    pub limits: Ends,
+    pub limits: OffsetsByPartition,
 }
 
 impl OwnCommits {
     /// The record of a group that has committed `offsets` before a copy began at `ends`.
     #[doc(hidden)]
-    pub fn inherited(offsets: impl IntoIterator<Item = (i32, i64)>, ends: &Ends) -> Self {
+    pub fn inherited(
+        offsets: impl IntoIterator<Item = (i32, i64)>,
+        ends: &OffsetsByPartition,
+    ) -> Self {
         let mut own = Self::default();
         for (partition, offset) in offsets {
             own.offsets.insert((partition, offset));
@@ -82,7 +85,7 @@ impl OwnCommits {
 }
 
 /// Adds `more` to `ends`. Of two ends of a partition the lower end stays.
-pub fn keep_lower(ends: &mut Ends, more: &Ends) {
+pub fn keep_lower(ends: &mut OffsetsByPartition, more: &OffsetsByPartition) {
     for (partition, end) in more {
         let known = ends.entry(*partition).or_insert(*end);
         *known = (*known).min(*end);
@@ -90,7 +93,7 @@ pub fn keep_lower(ends: &mut Ends, more: &Ends) {
 }
 
 /// The topics with inherited commits, each with the ends of its logs.
-pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
+pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let first = records.iter().map_while(|record| match record {
         (GroupKey::Inherited { topic }, GroupValue::Inherited(ends)) => {
             Some((Arc::clone(topic), ends.clone()))
@@ -147,9 +150,9 @@ mod tests {
 
     #[test]
     fn only_an_inherited_offset_behind_the_end_must_go_back() {
-        let ends = Ends::from([(0, 100), (1, 100), (2, 100)]);
+        let ends = OffsetsByPartition::from([(0, 100), (1, 100), (2, 100)]);
         let own = OwnCommits::inherited([(0, 150), (1, 100), (2, 7), (3, 900)], &ends);
-        assert_eq!(own.limits, Ends::from([(0, 100)]));
+        assert_eq!(own.limits, OffsetsByPartition::from([(0, 100)]));
         let offsets = [(0, 100), (0, 150), (1, 100), (2, 7), (3, 900)];
         assert_eq!(own.offsets, offsets.into());
     }

@@ -1,7 +1,7 @@
 //! A copy that begins behind the start of its source. Must not look up offsets.
 
 use crate::side::BySide;
-use crate::state_topic::group_records::Ends;
+use crate::state_topic::group_records::OffsetsByPartition;
 use crate::state_topic::short_id::ShortId;
 use crate::types::TopicId;
 
@@ -18,13 +18,13 @@ pub enum Start {
 /// Where a copy begins, and the two topics for which that holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
-    pub first_offsets: Ends,
+    pub first_offsets: OffsetsByPartition,
     pub original: ShortId,
     pub copy: ShortId,
 }
 
 impl LateStart {
-    pub fn new(first_offsets: Ends, original: TopicId, copy: TopicId) -> Self {
+    pub fn new(first_offsets: OffsetsByPartition, original: TopicId, copy: TopicId) -> Self {
         Self {
             first_offsets,
             original: original.into(),
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn the_note_of_an_earlier_copy_is_not_about_a_new_one() {
         let [original, copy, other] = [1, 2, 3].map(|byte| TopicId([byte; 16]));
-        let note = LateStart::new(Ends::new(), original, copy);
+        let note = LateStart::new(OffsetsByPartition::new(), original, copy);
         let is_about = |source, destination| {
             note.is_about(BySide {
                 source,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::group_records::Ends;
+use super::group_records::OffsetsByPartition;
 use super::late_start::LateStart;
 use crate::access::quotas::QuotaValue;
 use crate::records::compaction::Compaction;
@@ -16,9 +16,9 @@ pub enum Note {
     /// this note last.
     Ended,
     /// The ends of the source when the copy began. The note goes when the copy has reached them.
-    FirstEnds(Ends),
+    FirstEnds(OffsetsByPartition),
     /// The ends of the destination after the last recreation or truncation.
-    Repaired(Ends),
+    Repaired(OffsetsByPartition),
     /// An operator allows the next recreation or truncation.
     RepairAllowed,
     /// Somebody has removed the write fence.
@@ -54,7 +54,7 @@ impl Note {
     }
 
     /// The value of [`Note::FirstEnds`] or [`Note::Repaired`].
-    pub const fn ends(&self) -> Option<&Ends> {
+    pub const fn ends(&self) -> Option<&OffsetsByPartition> {
         match self {
             Self::FirstEnds(ends) | Self::Repaired(ends) => Some(ends),
             _ => None,

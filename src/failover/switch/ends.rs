@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::source_liveness::SILENT;
-use truemirror_domain::failover::switch::{Ends, Event, Logs};
+use truemirror_domain::failover::switch::{Event, Logs, SwitchEnds};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -73,7 +73,7 @@ pub(super) async fn read_ends(
     for ((partition, stable), (end, copied)) in stable_offsets.into_iter().zip(other_ends) {
         let key = MirrorPartition::new(&context.mirror, &partition.topic, partition.partition);
         let history = context.states.model().history(&key);
-        let ends = Ends {
+        let ends = SwitchEnds {
             stable,
             end,
             copied,

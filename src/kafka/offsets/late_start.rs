@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::types::TopicPartition;
 
@@ -22,7 +22,7 @@ pub async fn first_offsets(
     metadata: &Metadata,
     topics: &[Arc<str>],
     start: Start,
-) -> BTreeMap<Arc<str>, Ends> {
+) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     // The ends come first, so that a record behind them is copied even if the look-up has not seen
     // it.
     let ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
@@ -202,7 +202,7 @@ pub async fn topic_ends(
     metadata: &Metadata,
     topics: &[Arc<str>],
     kind: OffsetKind,
-) -> BTreeMap<Arc<str>, Ends> {
+) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let mut leaders: BTreeMap<BrokerId, Vec<InEpoch>> = BTreeMap::new();
     let known_topics = topics
         .iter()
@@ -224,7 +224,7 @@ pub async fn topic_ends(
     }
     let responses = join_all(requests).await;
 
-    let mut ends_by_topic = BTreeMap::<Arc<str>, Ends>::new();
+    let mut ends_by_topic = BTreeMap::<Arc<str>, OffsetsByPartition>::new();
     let requested = leaders.into_values().flatten();
     for ((name, _), result) in requested.zip(responses.into_iter().flatten()) {
         let ends = ends_by_topic.entry(name.topic).or_default();

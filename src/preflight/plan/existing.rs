@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::Earlier;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_removal::{Obstacle, Preview, Removal, Settings, Subject, Unknown};
@@ -90,7 +90,7 @@ pub(crate) struct Restarts {
     /// Topics that `run` continues at their end.
     pub(super) continued: Vec<Arc<str>>,
     /// Topics that `run` truncates, with the new ends of their partitions.
-    pub(super) truncated: BTreeMap<Arc<str>, Ends>,
+    pub(super) truncated: BTreeMap<Arc<str>, OffsetsByPartition>,
     /// Topics that `run` deletes, with their offsets.
     pub(crate) deleted: BTreeSet<Arc<str>>,
 }

@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::state_topic::group_records::{
-    Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
+    GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, all_commits, commits_key,
     inherited_topics, own_commits,
 };
 use truemirror_domain::state_topic::state::DesiredState;
@@ -65,7 +65,10 @@ pub(super) fn is_given_back(record: &TopicValue) -> bool {
 
 /// The topics whose commits can be taken over now, each with the ends of its logs at the start of
 /// the copy.
-pub(super) fn due(context: &MirrorContext, records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
+pub(super) fn due(
+    context: &MirrorContext,
+    records: &GroupRecords,
+) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let mut topics = inherited_topics(records);
     topics.retain(|topic, _| !is_being_cut(context, topic));
     topics
@@ -155,7 +158,7 @@ async fn read_groups(
 /// groups are known.
 fn inherit(
     records: &GroupRecords,
-    topics: &BTreeMap<Arc<str>, Ends>,
+    topics: &BTreeMap<Arc<str>, OffsetsByPartition>,
     groups: &Groups,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
@@ -190,7 +193,7 @@ fn inherit(
 }
 
 /// The commits that move a group back to its limits in a topic.
-fn rewinding_commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
+fn rewinding_commits(group: &Group, topic: &Arc<str>, limits: &OffsetsByPartition) -> Offsets {
     let commits = limits.iter().filter_map(|(partition, limit)| {
         let name = TopicPartition::new(topic, *partition);
         let current = group.offsets.get(&name)?.offset;

@@ -35,7 +35,9 @@ use truemirror_config::NameFilter;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::forecast::repeated;
 use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
-use truemirror_domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
+use truemirror_domain::state_topic::group_records::{
+    GroupKey, OffsetsByPartition, all_commits, commits_key,
+};
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
@@ -164,7 +166,7 @@ struct OffsetCopy {
     seen: SeenCommits,
     idle: IdleGroups,
     /// The topics with inherited commits, as this job saw them last.
-    inherited: BTreeMap<Arc<str>, Ends>,
+    inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     started_at: Instant,
     swept_at: Instant,
     /// The source's share groups, as the last round found them.

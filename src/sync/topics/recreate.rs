@@ -21,7 +21,7 @@ use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
@@ -133,7 +133,7 @@ async fn run_acts(
                     continue;
                 }
                 // The new topic is empty, so it has no ends to record.
-                note_repair(context, topic, Ends::new()).await?;
+                note_repair(context, topic, OffsetsByPartition::new()).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
                 return Ok(Some(Ready {

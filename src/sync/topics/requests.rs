@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::Upstream;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
@@ -27,7 +27,7 @@ type Names<R> = RequestBatches<Arc<str>, Result<R, StepError>>;
 pub(super) struct Requests {
     metadata: Names<Arc<Metadata>>,
     configs: Names<ByTopic<Result<Configs, Refusal>>>,
-    ends: Names<ByTopic<Ends>>,
+    ends: Names<ByTopic<OffsetsByPartition>>,
     creations: RequestBatches<NewTopic, Outcomes>,
     changes: RequestBatches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
     catch_ups: RequestBatches<(), ()>,
@@ -74,7 +74,7 @@ impl Requests {
         cluster: &Cluster,
         topic: &Arc<str>,
         kind: OffsetKind,
-    ) -> Result<Ends, StepError> {
+    ) -> Result<OffsetsByPartition, StepError> {
         let side = cluster.side();
         let cluster = cluster.clone();
         let send = async move |names: Vec<_>| {

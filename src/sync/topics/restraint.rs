@@ -10,7 +10,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::{OnDivergence, divergence};
 use truemirror_domain::failback::restraint::{Difference, Restraint};
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::values::PartitionValue;
@@ -62,7 +62,7 @@ fn only_original_below(
 pub(super) async fn destination_ends(
     context: &Context,
     topic: &Arc<str>,
-) -> Result<Ends, StepError> {
+) -> Result<OffsetsByPartition, StepError> {
     let requests = &context.requests;
     requests
         .ends(&context.destination, topic, OffsetKind::HighWatermark)
@@ -79,7 +79,7 @@ pub(super) async fn note_late_start(
 ) -> Result<(), StepError> {
     let offsets =
         (0..partitions).map(|index| (index, only_original_below(context, topic, index, ids)));
-    let offsets: Ends = offsets.filter(|(_, offset)| *offset > 0).collect();
+    let offsets: OffsetsByPartition = offsets.filter(|(_, offset)| *offset > 0).collect();
     if offsets.is_empty() {
         return Ok(());
     }
@@ -107,7 +107,7 @@ pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Resu
 pub(super) async fn note_repair(
     context: &Context,
     topic: &Arc<str>,
-    ends: Ends,
+    ends: OffsetsByPartition,
 ) -> Result<(), StepError> {
     context.set_note(topic, Note::Repaired(ends)).await?;
     context.remove_note(topic, NoteKind::RepairAllowed).await

@@ -6,7 +6,7 @@ mod offsets;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 
 use super::existing::Restarts;
 use super::rows::Row;
@@ -29,7 +29,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
 async fn inheriting_topics(
     pair: &Pair<'_>,
     mut continued: Vec<Arc<str>>,
-) -> BTreeMap<Arc<str>, Ends> {
+) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let mirror = pair.mirror.name.as_str().into();
     continued.retain(|topic| {
         let known = pair.states.topic(&mirror, topic);
@@ -48,6 +48,6 @@ async fn inheriting_topics(
             || pair.states.has_copied_into(topic, destination_id)
     });
 
-    let without_ends = |topic| (topic, Ends::new());
+    let without_ends = |topic| (topic, OffsetsByPartition::new());
     continued.into_iter().map(without_ends).collect()
 }

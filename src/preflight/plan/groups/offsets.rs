@@ -9,7 +9,7 @@ use futures::future::join_all;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
 use truemirror_domain::state_topic::group_records::{
-    Ends, GroupRecords, all_commits, inherited_topics, keep_lower, own_commits,
+    GroupRecords, OffsetsByPartition, all_commits, inherited_topics, keep_lower, own_commits,
 };
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Lane;
@@ -46,7 +46,7 @@ struct DestinationGroup {
 /// The known facts about the commits at the destination.
 struct Commits {
     records: GroupRecords,
-    inherited: BTreeMap<Arc<str>, Ends>,
+    inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     logs: Logs,
 }
 
@@ -78,7 +78,7 @@ impl Commits {
 pub(super) async fn rows(
     pair: &Pair<'_>,
     topics: &MirrorTopics,
-    mut inherited: BTreeMap<Arc<str>, Ends>,
+    mut inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<Row> {
     let AtSource {
@@ -158,7 +158,7 @@ fn existing_copies(
     pair: &Pair<'_>,
     at_source: &BTreeMap<Arc<str>, Offsets>,
     at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
-    inherited: &BTreeMap<Arc<str>, Ends>,
+    inherited: &BTreeMap<Arc<str>, OffsetsByPartition>,
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<TopicPartition> {
     let has_copy = |name: &&TopicPartition| {
