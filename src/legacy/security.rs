@@ -45,21 +45,13 @@ impl TlsClient {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        self.0.connect(host, stream).await.map_err(released_error)
+        self.0.connect(host, stream).await
     }
 
     /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause
     /// it. With TLS 1.3 a server refuses our certificate only after the handshake.
     pub fn later(&self, error: &io::Error) -> Option<TlsError> {
-        self.0.later(error).map(released_error)
-    }
-}
-
-/// Released callers know one variant for all faults of a certificate.
-fn released_error(error: TlsError) -> TlsError {
-    match error {
-        TlsError::WrongHostOrTime { why } => TlsError::Certificate { why },
-        other => other,
+        self.0.later(error)
     }
 }
 
@@ -88,7 +80,7 @@ impl TlsServer {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        self.0.accept(stream).await.map_err(released_error)
+        self.0.accept(stream).await
     }
 
     /// The name and the expiry date in the certificate that the client showed; `None` if it showed

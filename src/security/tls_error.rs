@@ -31,16 +31,9 @@ pub enum TlsError {
          there, or it refuses the connection"
     )]
     Closed,
-    /// The certificate of the other side is not valid, for another reason than its names or dates.
+    /// The certificate of the other side is not valid.
     #[error("its certificate {why}")]
     Certificate {
-        /// The reason why the certificate is invalid.
-        why: String,
-    },
-    /// The certificate of the other side is for another host, has expired, or is not valid yet.
-    /// Trust in another authority would not mend that.
-    #[error("its certificate {why}")]
-    WrongHostOrTime {
         /// The reason why the certificate is invalid.
         why: String,
     },
@@ -88,34 +81,43 @@ impl TlsError {
     }
 
     fn of_certificate(error: &CertificateError) -> Self {
-        let why = certificate_message(error);
-        match error {
-            CertificateError::Expired
-            | CertificateError::ExpiredContext { .. }
-            | CertificateError::NotValidYet
-            | CertificateError::NotValidYetContext { .. }
-            | CertificateError::NotValidForName
-            | CertificateError::NotValidForNameContext { .. } => Self::WrongHostOrTime { why },
-            _ => Self::Certificate { why },
+        Self::Certificate {
+            why: certificate_message(error),
         }
     }
+
+    /// True for a certificate that trust in its authority could mend: it is for this host, and
+    /// valid at this time. The released variant has no field but its text, so the beginning of
+    /// the text tells.
+    #[doc(hidden)]
+    pub fn may_lack_authority(&self) -> bool {
+        let Self::Certificate { why } = self else {
+            return false;
+        };
+        ![EXPIRED, NOT_YET_VALID, OTHER_HOST]
+            .iter()
+            .any(|start| why.starts_with(start))
+    }
 }
+
+const EXPIRED: &str = "has expired";
+const NOT_YET_VALID: &str = "is not valid yet";
+const OTHER_HOST: &str = "is for another host";
 
 fn certificate_message(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "has expired: renew it there, or look at this machine's clock".to_owned()
+            format!("{EXPIRED}: renew it there, or look at this machine's clock")
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet: look at the clocks of both machines".to_owned()
+            format!("{NOT_YET_VALID}: look at the clocks of both machines")
         }
         CertificateError::UnknownIssuer => {
-            "is from an authority that is not trusted here: ca_file or the \
-                                   trust store must hold the certificate of the authority that \
-                                   issued it"
+            "is from an authority that is not trusted here: ca_file or the trust store must hold \
+             the certificate of the authority that issued it"
                 .to_owned()
         }
-        CertificateError::NotValidForName => "is for another host".to_owned(),
+        CertificateError::NotValidForName => OTHER_HOST.to_owned(),
         CertificateError::NotValidForNameContext {
             expected,
             presented,
@@ -139,7 +141,7 @@ fn other_host_message(expected: &ServerName<'_>, presented: &[String]) -> String
     };
 
     format!(
-        "is for another host: {expected} was asked for, it is for {presented}; correct the address \
+        "{OTHER_HOST}: {expected} was asked for, it is for {presented}; correct the address \
          (brokers name theirs in advertised.listeners) or the certificate's names"
     )
 }

@@ -226,7 +226,9 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
             Some(MissingSetting::Tls)
         }
         ConnectError::Tls { source, .. } => match source {
-            TlsError::Certificate { .. } => Some(MissingSetting::Authority),
+            TlsError::Certificate { .. } if source.may_lack_authority() => {
+                Some(MissingSetting::Authority)
+            }
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             TlsError::Files(_) => unusable_file(keys),
             _ => None,
@@ -423,7 +425,7 @@ mod tests {
             (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
             (tls(TlsError::NotTls), &over_tls, None),
             (
-                tls(TlsError::WrongHostOrTime {
+                tls(TlsError::Certificate {
                     why: "is for another host".to_owned(),
                 }),
                 &over_tls,
