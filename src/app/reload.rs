@@ -41,7 +41,7 @@ impl Reload {
     /// metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         self.record_success();
-        stop.run_until_cancelled(self.watch()).await;
+        stop.run_until_cancelled(Box::pin(self.watch())).await;
     }
 
     async fn watch(&mut self) {

@@ -114,6 +114,7 @@ pub struct Identity {
 
 /// The login mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a file has one for each cluster")]
 pub enum Sasl {
     /// PLAIN: sends the password itself.
     Plain(Login),

@@ -16,6 +16,7 @@ use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_metrics::Metrics;
+use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 use truemirror_wire::shard_record;
@@ -64,7 +65,7 @@ pub(super) enum LogError {
         code: ErrorCode,
     },
     #[error("a record is too long for the protocol")]
-    Encode(#[from] truemirror_wire::bounded::EncodeError),
+    Encode(#[from] EncodeError),
     #[error("the topic of state partition {partition} was deleted and created again")]
     AnotherTopic { partition: TopicPartition },
     #[error("cannot read the metadata of state partition {partition}")]
@@ -282,7 +283,7 @@ struct Batch {
 }
 
 /// Takes records from `waiting` until the batch has [`BATCH_BYTES`].
-fn next_batch(waiting: &mut impl Iterator<Item = ShardRecord>) -> Result<Batch, LogError> {
+fn next_batch(waiting: &mut impl Iterator<Item = ShardRecord>) -> Result<Batch, EncodeError> {
     let mut batch = Batch::default();
     let mut size_bytes = 0_usize;
 

@@ -146,7 +146,7 @@ pub fn decode(text: &str) -> Reason {
         cause,
         facts: facts.to_owned(),
         remedy: remedy.map(str::to_owned),
-        obstacle,
+        obstacle: obstacle.map(Box::new),
     }
 }
 

@@ -119,7 +119,7 @@ impl PresentRepair<'_> {
             ),
         };
         Reason {
-            obstacle: Some(obstacle),
+            obstacle: Some(Box::new(obstacle)),
             ..reason.under_repair(code)
         }
     }

@@ -13,7 +13,8 @@ pub struct Reason {
     pub facts: String,
     /// What an operator can do, or what truemirror does about it.
     pub remedy: Option<String>,
-    pub obstacle: Option<RepairObstacle>,
+    /// Few reasons have one, and the box keeps the errors that carry a reason small.
+    pub obstacle: Option<Box<RepairObstacle>>,
 }
 
 /// The code of a reason, from whichever version of truemirror has made it.
@@ -164,7 +165,7 @@ impl Reason {
         if let Some(remedy) = &self.remedy {
             parts.extend(["; ", remedy]);
         }
-        match &self.obstacle {
+        match self.obstacle.as_deref() {
             Some(RepairObstacle::Waits(obstacle)) => {
                 parts.extend(["; truemirror waits at an obstacle: ", obstacle])
             }

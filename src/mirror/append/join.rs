@@ -221,11 +221,7 @@ impl Joiner {
         effects: &mut Effects,
     ) -> Vec<PartitionKey> {
         let mut released = Vec::new();
-        loop {
-            let Some(NextJob { rank, key, lane }) = self.next_job(lanes, memory) else {
-                break;
-            };
-
+        while let Some(NextJob { rank, key, lane }) = self.next_job(lanes, memory) {
             self.waiting.entry(lane).or_default().remove(&(rank, key));
             self.waiting.retain(|_, waiting| !waiting.is_empty());
             let request_bytes = match self.stages.get(&key) {

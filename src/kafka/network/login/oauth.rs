@@ -38,7 +38,7 @@ pub(super) struct TokenSource {
 }
 
 enum Origin {
-    Endpoint(Endpoint),
+    Endpoint(Box<Endpoint>),
     Command(Vec<String>),
     Cloud(Box<Cloud>),
 }
@@ -79,7 +79,7 @@ impl TokenSource {
             http: HttpClient::new(client.ca_file.clone(), whose, timeout),
         };
         Self {
-            origin: Origin::Endpoint(endpoint),
+            origin: Origin::Endpoint(Box::new(endpoint)),
             timeout,
             kept: tokio::sync::Mutex::default(),
         }

@@ -406,9 +406,11 @@ mod tests {
     fn a_named_profile_is_followed_to_its_credentials_or_refused() {
         let keys = [("AWS_ACCESS_KEY_ID", "E"), ("AWS_SECRET_ACCESS_KEY", "s")];
         let of = |profile: &str| {
-            let mut login = AwsLogin::default();
-            login.profile = Some(profile.to_owned());
-            login.role_arn = Some("last".to_owned());
+            let login = AwsLogin {
+                profile: Some(profile.to_owned()),
+                role_arn: Some("last".to_owned()),
+                ..AwsLogin::default()
+            };
             chosen(&login, &keys, "")
         };
         for (profile, wanted) in [

@@ -198,8 +198,10 @@ mod tests {
                 None,
             ),
         ] {
-            let mut login = AwsLogin::default();
-            login.region = key.map(str::to_owned);
+            let login = AwsLogin {
+                region: key.map(str::to_owned),
+                ..AwsLogin::default()
+            };
             let environment = environment("mock", variables);
             assert_eq!(
                 region(&login, broker, &environment).ok(),
