@@ -405,7 +405,8 @@ topics.include = ["t"]
     async fn closing_server() -> std::net::SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        let mut server = tokio::task::JoinSet::new();
+        server.spawn(async move { while listener.accept().await.is_ok() {} });
         address
     }
 }
