@@ -48,7 +48,8 @@ impl MirrorService {
         }
         failed.retain(|(key, _)| outcomes.contains_key(&key.partition.topic));
 
-        // For a topic without a partition to retry, the response says what the request acknowledges.
+        // For a topic without a partition to retry, the response says what the request
+        // acknowledges.
         let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
         for topic in outcomes.keys() {
             if let Some(remark) = self.task_of(&mirror, topic) {

@@ -375,7 +375,7 @@ mod tests {
 
     /// The events between rounds: changes by an admin, and crashes.
     #[derive(Clone, Debug)]
-    enum Step {
+    enum Event {
         Source(char),
         Admin(char),
         /// A round that ends after this number of steps.
@@ -383,12 +383,12 @@ mod tests {
         Filter(String),
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = Event> {
         prop_oneof![
-            "[a-f]".prop_map(|topic| Step::Source(topic.chars().next().unwrap())),
-            "[a-f]".prop_map(|topic| Step::Admin(topic.chars().next().unwrap())),
-            (0..20_usize).prop_map(Step::Round),
-            "[a-f]{0,6}".prop_map(Step::Filter),
+            "[a-f]".prop_map(|topic| Event::Source(topic.chars().next().unwrap())),
+            "[a-f]".prop_map(|topic| Event::Admin(topic.chars().next().unwrap())),
+            (0..20_usize).prop_map(Event::Round),
+            "[a-f]{0,6}".prop_map(Event::Filter),
         ]
     }
 
@@ -411,13 +411,13 @@ mod tests {
             // ACLs that an admin has created while there was no record of them.
             let mut admins: BTreeSet<AclRule> = BTreeSet::new();
             let mut filter = "abcdef".to_owned();
-            for step in steps.into_iter().chain([Step::Round(100)]) {
+            for step in steps.into_iter().chain([Event::Round(100)]) {
                 let most = match step {
-                    Step::Source(topic) => {
+                    Event::Source(topic) => {
                         turn(&mut source, topic);
                         continue;
                     }
-                    Step::Admin(topic) => {
+                    Event::Admin(topic) => {
                         let made = turn(&mut destination, topic);
                         let rule = rule(topic.encode_utf8(&mut [0; 4]));
                         if made && !owned.contains(&rule) {
@@ -427,11 +427,11 @@ mod tests {
                         }
                         continue;
                     }
-                    Step::Filter(topics) => {
+                    Event::Filter(topics) => {
                         filter = topics;
                         continue;
                     }
-                    Step::Round(most) => most,
+                    Event::Round(most) => most,
                 };
                 let meant = |rule: &AclRule| filter.contains(&*rule.resource_name);
                 let changes = AclChanges::between(&source, &destination, &owned, meant);

@@ -371,14 +371,16 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
+    use tokio::task::JoinSet;
 
     use super::*;
 
     #[tokio::test]
     async fn a_mirror_named_destination_keeps_its_label() {
         // Both clusters are servers that close each connection at once.
-        let source = closing_server().await;
-        let destination = closing_server().await;
+        let mut servers = JoinSet::new();
+        let source = closing_server(&mut servers).await;
+        let destination = closing_server(&mut servers).await;
         let text = format!(
             r#"
 [destination]
@@ -402,11 +404,10 @@ topics.include = ["t"]
         assert_eq!(label_of("source bootstrap server"), "destination");
     }
 
-    async fn closing_server() -> std::net::SocketAddr {
+    async fn closing_server(servers: &mut JoinSet<()>) -> std::net::SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut server = tokio::task::JoinSet::new();
-        server.spawn(async move { while listener.accept().await.is_ok() {} });
+        servers.spawn(async move { while listener.accept().await.is_ok() {} });
         address
     }
 }
