@@ -12,7 +12,8 @@ pub mod admin {
         AdminError, ConfigEntry, ConfigSource, Configs, Creatable, NewTopic, Refusal,
         alter_topic_configs, creatable_topic, create_partitions, create_topic, delete_topic,
         describe_broker_configs, describe_cluster, describe_configs, describe_group,
-        describe_groups, describe_some_configs, effective, passes, to_be_copied, topic_configs,
+        describe_groups, describe_some_configs, effective, is_retriable_admin_error as passes,
+        to_be_copied, topic_configs,
     };
 
     pub use crate::legacy::admin::incremental_alter_configs;
@@ -145,7 +146,7 @@ pub mod quotas {
 
 pub mod read_error {
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
-    pub use truemirror_kafka::records::reader::may_pass;
+    pub use truemirror_kafka::records::reader::is_retriable_leader_error as may_pass;
 
     pub use crate::legacy::renamed::ReadTrouble as Trouble;
 }
@@ -153,7 +154,7 @@ pub mod read_error {
 pub mod reader {
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
     pub use truemirror_kafka::records::reader::{
-        ReadOptions, VisibleBatch, VisibleReader, may_pass,
+        ReadOptions, VisibleBatch, VisibleReader, is_retriable_leader_error as may_pass,
     };
 }
 
@@ -181,7 +182,7 @@ pub mod visible {
     pub use truemirror_kafka::record_format::{describe, same};
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
     pub use truemirror_kafka::records::reader::{
-        ReadOptions, VisibleBatch, VisibleReader, may_pass,
+        ReadOptions, VisibleBatch, VisibleReader, is_retriable_leader_error as may_pass,
     };
     pub use truemirror_kafka::records::tail::{Tail, content_bytes};
 

@@ -43,12 +43,12 @@ pub(super) struct Mirrors {
 struct Running {
     stop: CancellationToken,
     view: MirrorView,
-    origin: Origin,
+    origin: StartTrigger,
 }
 
 /// What has started a mirror. It decides what an error in the configuration of the mirror ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
+enum StartTrigger {
     /// The error ends the process.
     ProcessStart,
     /// The error ends only this mirror.
@@ -77,7 +77,7 @@ impl Mirrors {
 
         let configured = mirrors.config.mirrors.clone();
         for (mirror, clusters_differ) in configured.iter().zip(clusters_differ) {
-            mirrors.start_mirror(mirror, clusters_differ, Origin::ProcessStart)?;
+            mirrors.start_mirror(mirror, clusters_differ, StartTrigger::ProcessStart)?;
         }
         mirrors.publish();
         Ok(mirrors)
@@ -129,7 +129,7 @@ impl Mirrors {
         let running = self.running.remove(name);
         match outcome {
             Err(reason @ AppError::Topics { .. })
-                if running.is_some_and(|running| running.origin == Origin::Reload) =>
+                if running.is_some_and(|running| running.origin == StartTrigger::Reload) =>
             {
                 error!(
                     mirror = name,
@@ -177,7 +177,7 @@ impl Mirrors {
             .store(memory_of_each_mirror(&self.config), Ordering::Relaxed);
         for mirror in self.config.mirrors.clone() {
             if !self.running.contains_key(&mirror.name) {
-                self.start_mirror(&mirror, CancellationToken::new(), Origin::Reload)?;
+                self.start_mirror(&mirror, CancellationToken::new(), StartTrigger::Reload)?;
             }
         }
 
@@ -270,7 +270,7 @@ impl Mirrors {
         &mut self,
         mirror: &Mirror,
         clusters_differ: CancellationToken,
-        origin: Origin,
+        origin: StartTrigger,
     ) -> Result<(), AppError> {
         let builder = MirrorBuilder {
             config: &self.config,

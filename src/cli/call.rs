@@ -59,8 +59,11 @@ async fn stop(args: StopArgs) -> Result<bool, OperateError> {
         flags.wait |= !flags.change.dry_run;
     }
 
-    let verb = "failover";
-    let target = find_target(&args.mirror, &args.route, Choice::Move { verb, to }).await?;
+    let choice = Choice::Move {
+        verb: "failover",
+        to,
+    };
+    let target = find_target(&args.mirror, &args.route, choice).await?;
     operate::stop(&target, &flags).await
 }
 
@@ -71,7 +74,7 @@ async fn switch(args: SwitchArgs) -> Result<bool, OperateError> {
         flags.topics.select_all_unless_named();
     }
 
-    let verb = "switch";
-    let target = find_target(&args.mirror, &args.route, Choice::Move { verb, to }).await?;
+    let choice = Choice::Move { verb: "switch", to };
+    let target = find_target(&args.mirror, &args.route, choice).await?;
     operate::switch(&target, &flags).await
 }

@@ -19,6 +19,7 @@ use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Topics}
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_verify::{VerifyOptions, read_ends};
 use truemirror_wire::records::Record;
@@ -181,7 +182,8 @@ async fn copy_partition(
         request_timeout,
         wall_clock_ms,
     );
-    let mut reader = Log::new(cluster, &old, metadata.topic_id(&old.topic)).read(range, true);
+    let mut reader = Log::new(cluster, &old, metadata.topic_id(&old.topic))
+        .read(range, IsolationLevel::ReadCommitted);
     let mut copied = 0_i64;
 
     while let Some(mut batch) = reader.next().await? {

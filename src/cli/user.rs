@@ -20,14 +20,14 @@ pub struct UserArgs {
     /// Role of the user; repeatable. observer: list, describe and read states. operator: also
     /// start, pause, resume, stop, recover and delete. peer: another truemirror process of the
     /// destination, which also writes states
-    #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role())]
+    #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role_parser())]
     pub roles: Vec<Role>,
     /// Log in with a certificate instead of a password (needs listener.tls.client_ca_file)
     #[arg(long)]
     pub certificate: bool,
 }
 
-fn role() -> impl TypedValueParser<Value = Role> {
+fn role_parser() -> impl TypedValueParser<Value = Role> {
     PossibleValuesParser::new(Role::ALL.map(Role::name)).try_map(|name| {
         let mut roles = Role::ALL.into_iter();
         roles.find(|role| role.name() == name).ok_or("no such role")
@@ -47,7 +47,7 @@ pub enum UserError {
     /// A listener would refuse the password.
     #[error("{0}")]
     Password(#[from] CredentialError),
-    /// Standard output.
+    /// Standard output does not take the entry.
     #[error("cannot write the entry: {0}")]
     Write(#[source] io::Error),
 }
@@ -103,21 +103,21 @@ fn entry(name: &str, roles: &[Role], credential: Option<&ScramCredential>) -> Ze
 /// Reads the password: twice and hidden from a terminal, else from one line of standard input.
 fn read_password() -> Result<Zeroizing<String>, UserError> {
     let input = Input::open()?;
-    let line = || Ok::<_, UserError>(input.line()?.unwrap_or_default());
+    let read_line = || Ok::<_, UserError>(input.line()?.unwrap_or_default());
     if !input.is_terminal {
-        return line();
+        return read_line();
     }
 
     let _echo_guard = input.hide()?;
     write_prompt("Password: ")?;
-    let password = line()?;
+    let password = read_line()?;
     // Refuse an empty password before the operator repeats it.
     if password.is_empty() {
         return Err(CredentialError::Password.into());
     }
 
     write_prompt("Repeat the password: ")?;
-    if *password != *line()? {
+    if *password != *read_line()? {
         return Err(UserError::Differ);
     }
     Ok(password)

@@ -13,6 +13,7 @@ use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_metrics::Metrics;
@@ -167,8 +168,7 @@ impl StateLog {
         log.options.lane = Lane::State;
         log.options.fetch_bytes = LOAD_BYTES;
         // Aborted records can only come from other programs, and are no states.
-        let read_committed = true;
-        let mut reader = log.read(self.position..end, read_committed);
+        let mut reader = log.read(self.position..end, IsolationLevel::ReadCommitted);
         let unreadable = |source| LogError::Read {
             partition: self.partition.clone(),
             source,

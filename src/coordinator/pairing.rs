@@ -17,7 +17,7 @@ use truemirror_domain::failback::snapshot::{
 };
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::commands::{Cause, Commands, Scope};
+use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
@@ -236,7 +236,7 @@ impl Pairing {
 
     /// A command that sends clients to the destination. With a listing of the `destination` it can
     /// also name topics that no mirror has copied there.
-    pub fn command(&self, cause: Cause, destination: Option<&Metadata>) -> Command {
+    pub fn command(&self, cause: PromotionCause, destination: Option<&Metadata>) -> Command {
         let listings = self.list_names(None, destination);
         Command {
             cause,
@@ -480,7 +480,7 @@ impl<'m> SiteRecords<'m> {
             commands: self.commands.remove(&Scope::Topic(Arc::clone(name))),
             is_ended: self.ended.contains(name),
             has_partitions: self.model.partition(&first_partition).is_some(),
-            round: self
+            turn_in_history: self
                 .model
                 .history(&first_partition)
                 .map_or(0, |history| history.round),

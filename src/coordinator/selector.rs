@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use truemirror_config::TopicFilter;
-use truemirror_domain::topics::selection::{Candidate, Origin, TopicSelection, select};
+use truemirror_domain::topics::selection::{Candidate, TopicOrigin, TopicSelection, select};
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 
 use crate::Upstream;
@@ -96,30 +96,30 @@ impl TopicSelector {
             .collect()
     }
 
-    fn origin(&self, name: &str, source: &Metadata) -> Origin {
+    fn origin(&self, name: &str, source: &Metadata) -> TopicOrigin {
         let prefix = &self.filter.prefix;
         if prefix.is_empty() {
-            return Origin::Elsewhere;
+            return TopicOrigin::Elsewhere;
         }
         let Some(origins) = &self.origins else {
-            return Origin::Unknown;
+            return TopicOrigin::Unknown;
         };
         let Some(states) = origins.source_states.model() else {
             // No mirror has copied into a cluster without a state topic.
             let has_state_topic = source.topics.contains_key(prefix.state_topic());
             return if has_state_topic {
-                Origin::Unknown
+                TopicOrigin::Unknown
             } else {
-                Origin::Elsewhere
+                TopicOrigin::Elsewhere
             };
         };
 
         if states.is_copy_from(&origins.destination, &name.into()) {
-            Origin::Destination
+            TopicOrigin::Destination
         } else if states.is_loaded() && origins.destination.cluster_id().is_some() {
-            Origin::Elsewhere
+            TopicOrigin::Elsewhere
         } else {
-            Origin::Unknown
+            TopicOrigin::Unknown
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{Act, Plan, plan};
 use truemirror_domain::failback::snapshot::Link;
-use truemirror_domain::state_topic::commands::Cause;
+use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::notes::Note;
 
 use super::handle::{Handle, Unavailable};
@@ -202,7 +202,7 @@ impl Handle {
         pairing: &Pairing,
         topics: Vec<Arc<str>>,
     ) -> Result<Vec<Arc<str>>, Unavailable> {
-        let command = pairing.command(Cause::Release, None);
+        let command = pairing.command(PromotionCause::Release, None);
         self.decide(&pairing.names.mirror, move |draft, mirror| {
             draft.release_topics(mirror, topics, &command)
         })

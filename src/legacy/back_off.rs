@@ -43,7 +43,8 @@ impl BackOff {
     /// are not mirrored.
     #[deprecated(note = "a mirror looks once for all of its lanes")]
     pub fn looked(&mut self, others_end: i64, now: Duration) {
-        self.looks.ended(others_end, false, now);
+        let covers_all_partitions = false;
+        self.looks.ended(others_end, covers_all_partitions, now);
         self.lane.beside(self.looks.found());
     }
 

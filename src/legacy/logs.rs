@@ -4,10 +4,14 @@ use std::ops::Range;
 
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
 use truemirror_kafka::records::tail::Tail;
 use truemirror_wire::records::Record;
+
+/// The largest fetch of [`tail`].
+const TAIL_FETCH_BYTES: i32 = 1 << 20;
 
 /// A place in a log.
 #[derive(Debug)]
@@ -82,8 +86,14 @@ pub async fn tail(
 ) -> Result<Tail, ReadError> {
     let mut log = Log::new(cluster, partition, topic_id);
     log.options = options;
-    log.options.fetch_bytes = options.fetch_bytes.min(1 << 20);
-    truemirror_kafka::records::tail::tail(&log, range, enough_bytes, options.read_committed).await
+    log.options.fetch_bytes = options.fetch_bytes.min(TAIL_FETCH_BYTES);
+
+    let isolation = if options.read_committed {
+        IsolationLevel::ReadCommitted
+    } else {
+        IsolationLevel::ReadUncommitted
+    };
+    truemirror_kafka::records::tail::tail(&log, range, enough_bytes, isolation).await
 }
 
 /// The first difference between two lists of visible records in log order, as positions in both

@@ -1,6 +1,7 @@
 //! The keys of partitions, fetchers and lanes. Must not know their state.
 
 use truemirror_domain::types::BrokerId;
+use truemirror_kafka::records::isolation::IsolationLevel;
 
 /// The key of a partition in the mirror's table. A key is never used again.
 pub(crate) type PartitionKey = u64;
@@ -24,14 +25,7 @@ pub(crate) struct FetcherKey {
     pub(crate) destination: BrokerId,
     /// A number below `fetchers_per_broker`.
     pub(crate) number: u16,
-    pub(crate) isolation: Isolation,
-}
-
-/// Kafka's `isolation.level` of a Fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Isolation {
-    ReadCommitted,
-    ReadUncommitted,
+    pub(crate) isolation: IsolationLevel,
 }
 
 /// The key of a connection for Produce requests.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use truemirror_coordinator::{Unavailable, WriteResponse};
 use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::partition::{Checked, SourceEnds, Undecided};
+use truemirror_domain::partition::{BulkRequestError, Checked, SourceEnds, Undecided};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::status::OpenTransaction;
@@ -186,20 +186,20 @@ impl Served {
     }
 }
 
-/// A response for bulk fills. An error is the message of a request that failed.
+/// A response for bulk fills.
 pub(crate) enum BulkResponse {
-    Checked(Vec<(Tag, Result<Checked, String>)>),
+    Checked(Vec<(Tag, Result<Checked, BulkRequestError>)>),
     Observed {
         stage: FillStage,
         tags: Vec<Tag>,
         /// `min.compaction.lag.ms`, if the partitions' brokers show the configs of the stage.
-        lag_ms: Result<Option<i64>, String>,
+        lag_ms: Result<Option<i64>, BulkRequestError>,
     },
     Scanned {
         tag: Tag,
         broker: BrokerId,
         /// The replica at this broker has no filler below this offset.
-        clean_end: Result<i64, String>,
+        clean_end: Result<i64, BulkRequestError>,
     },
 }
 

@@ -17,7 +17,7 @@ use truemirror_wire::reason_text;
 
 /// Why a topic is not ready. Findings of the same severity have this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cause {
+pub(crate) enum UnreadyCause {
     /// A partition is FAILED, for a reason with this code.
     Failed(Option<String>),
     /// The pair does not know which topic is the original.
@@ -38,13 +38,13 @@ pub(crate) enum Cause {
 
 #[derive(Debug)]
 pub(crate) struct Problem {
-    pub(crate) cause: Cause,
+    pub(crate) cause: UnreadyCause,
     /// The words about the first partition with this cause, if the cause is about partitions.
     pub(crate) detail: String,
 }
 
-impl From<Cause> for Problem {
-    fn from(cause: Cause) -> Self {
+impl From<UnreadyCause> for Problem {
+    fn from(cause: UnreadyCause) -> Self {
         Self {
             cause,
             detail: String::new(),
@@ -58,7 +58,7 @@ pub(crate) enum PlannedRole {
     /// The topic would move with a switch.
     Moves,
     /// The topic is not copied, for this cause.
-    Stuck(Cause),
+    Stuck(UnreadyCause),
     /// The plan adds nothing to the direction of the topic.
     Unchanged,
 }
@@ -72,9 +72,9 @@ impl PlannedRole {
             Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) if may_belong_to_source => {
                 Self::Moves
             }
-            Act::Wait(WaitCause::Undecided) if mirror_leads => Self::Stuck(Cause::Undecided),
-            Act::Wait(WaitCause::Deleted) => Self::Stuck(Cause::OnlyCopy),
-            Act::Wait(WaitCause::OnlyAtStandby) => Self::Stuck(Cause::OnlyAtStandby),
+            Act::Wait(WaitCause::Undecided) if mirror_leads => Self::Stuck(UnreadyCause::Undecided),
+            Act::Wait(WaitCause::Deleted) => Self::Stuck(UnreadyCause::OnlyCopy),
+            Act::Wait(WaitCause::OnlyAtStandby) => Self::Stuck(UnreadyCause::OnlyAtStandby),
             Act::Release | Act::Wait(_) => Self::Unchanged,
         }
     }
@@ -99,7 +99,7 @@ impl TopicFacts<'_> {
         if self.source_lacks_topic() {
             // Only a topic that a record knows may be called a copy: the remedy deletes it.
             let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
-            return is_copy.then(|| Cause::SourceGone.into());
+            return is_copy.then(|| UnreadyCause::SourceGone.into());
         }
 
         let failure = self.first_failure();
@@ -111,23 +111,23 @@ impl TopicFacts<'_> {
             .as_ref()
             .is_some_and(|reason| reason.is(Code::SourceTopicRecreated));
         if owner_saw_new_source || self.source_has_other_topic() {
-            return Some(Cause::SourceGone.into());
+            return Some(UnreadyCause::SourceGone.into());
         }
 
         let is_paused = self
             .record
             .is_some_and(|record| record.desired == DesiredState::Paused);
         if is_paused {
-            return Some(Cause::Paused.into());
+            return Some(UnreadyCause::Paused.into());
         }
         if self.copy_has_more_partitions() {
-            return Some(Cause::TooManyPartitions.into());
+            return Some(UnreadyCause::TooManyPartitions.into());
         }
 
         if let Some(((key, _), reason)) = failure.zip(reason) {
             let text = with_command(&reason.message(), self.mirror, self.name);
             return Some(Problem {
-                cause: Cause::Failed(reason.code_name().map(str::to_owned)),
+                cause: UnreadyCause::Failed(reason.code_name().map(str::to_owned)),
                 detail: format!("{} is FAILED: {text}", key.partition),
             });
         }
@@ -183,7 +183,7 @@ impl TopicFacts<'_> {
             let state = value.map(PartitionValue::shown_state).unwrap_or_default();
             let is_copied = self.record.is_some() && state == PartitionState::Mirroring;
             (!is_copied).then(|| Problem {
-                cause: Cause::NotCopied,
+                cause: UnreadyCause::NotCopied,
                 detail: format!("{}-{index} is {state}", self.name),
             })
         })
@@ -244,7 +244,7 @@ mod tests {
     }
 
     /// The cause after one change to a topic with two MIRRORING partitions.
-    fn cause_after(change: impl FnOnce(&mut Case)) -> Option<Cause> {
+    fn cause_after(change: impl FnOnce(&mut Case)) -> Option<UnreadyCause> {
         let mut case = Case {
             record: record(DesiredState::Mirroring, ORIGINAL),
             pair_record: None,
@@ -284,22 +284,28 @@ mod tests {
             (|case| case.source = None, None),
             (
                 |case| case.source = listing(ORIGINAL, 3),
-                Some(Cause::NotCopied),
+                Some(UnreadyCause::NotCopied),
             ),
-            (|case| case.record = None, Some(Cause::NotCopied)),
-            (|case| case.states[1] = Paused, Some(Cause::NotCopied)),
-            (|case| case.states[1] = Failed, Some(Cause::Failed(None))),
+            (|case| case.record = None, Some(UnreadyCause::NotCopied)),
+            (
+                |case| case.states[1] = Paused,
+                Some(UnreadyCause::NotCopied),
+            ),
+            (
+                |case| case.states[1] = Failed,
+                Some(UnreadyCause::Failed(None)),
+            ),
             (
                 |case| case.record = record(DesiredState::Paused, ORIGINAL),
-                Some(Cause::Paused),
+                Some(UnreadyCause::Paused),
             ),
             (
                 |case| case.destination = listing(COPY, 3),
-                Some(Cause::TooManyPartitions),
+                Some(UnreadyCause::TooManyPartitions),
             ),
             (
                 |case| case.source = listing(OTHER, 2),
-                Some(Cause::SourceGone),
+                Some(UnreadyCause::SourceGone),
             ),
         ];
         for (row, (change, expected)) in cases.into_iter().enumerate() {
@@ -314,9 +320,9 @@ mod tests {
             (
                 record(DesiredState::Mirroring, ORIGINAL),
                 None,
-                Some(Cause::SourceGone),
+                Some(UnreadyCause::SourceGone),
             ),
-            (None, record(stopped, COPY), Some(Cause::SourceGone)),
+            (None, record(stopped, COPY), Some(UnreadyCause::SourceGone)),
             (None, record(stopped, OTHER), None),
             (None, None, None),
         ];
@@ -357,20 +363,20 @@ mod tests {
                 Act::Wait(Undecided),
                 Direction::Open,
                 true,
-                Stuck(Cause::Undecided),
+                Stuck(UnreadyCause::Undecided),
             ),
             (Act::Wait(Undecided), Direction::Open, false, Unchanged),
             (
                 Act::Wait(Deleted),
                 Direction::Destination,
                 false,
-                Stuck(Cause::OnlyCopy),
+                Stuck(UnreadyCause::OnlyCopy),
             ),
             (
                 Act::Wait(OnlyAtStandby),
                 Direction::Open,
                 false,
-                Stuck(Cause::OnlyAtStandby),
+                Stuck(UnreadyCause::OnlyAtStandby),
             ),
             (Act::Release, Direction::Destination, true, Unchanged),
         ];

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use truemirror_coordinator::Earlier;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::commands::{Cause, Promotion};
+use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::clusters::{ClusterFacts, TopicEnds};
 use crate::view::MirrorView;
@@ -107,8 +107,8 @@ fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
     let since_1970 = Duration::from_millis(last.time_ms.unsigned_abs()).min(LATEST_TIME);
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + since_1970);
     match last.cause {
-        Cause::Switch => format!("switch at {time}"),
-        Cause::Failover => format!("failover at {time}"),
-        Cause::Release => format!("released by hand, found at {time}"),
+        PromotionCause::Switch => format!("switch at {time}"),
+        PromotionCause::Failover => format!("failover at {time}"),
+        PromotionCause::Release => format!("released by hand, found at {time}"),
     }
 }

@@ -16,7 +16,7 @@ use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::Finding;
 use crate::Severity::{Obstacle, Task, Wait};
-use crate::causes::{Cause, PlannedRole, Problem, TopicFacts};
+use crate::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
 use crate::view::MirrorView;
 use crate::words::{in_command, in_words};
 
@@ -39,7 +39,7 @@ struct AffectedTopics {
 
 #[derive(Default)]
 struct Problems {
-    by_cause: BTreeMap<Cause, AffectedTopics>,
+    by_cause: BTreeMap<UnreadyCause, AffectedTopics>,
 }
 
 impl Problems {
@@ -74,11 +74,11 @@ impl MirrorView<'_> {
 
         self.check_copies(&moving, &ended, &mut problems).await;
         for name in &ended {
-            problems.add(name, Cause::Ended.into());
+            problems.add(name, UnreadyCause::Ended.into());
         }
 
         // Such a topic has no copy to check, but clients may use it at the source.
-        if let Some(only_at_source) = problems.by_cause.get(&Cause::OnlyAtStandby) {
+        if let Some(only_at_source) = problems.by_cause.get(&UnreadyCause::OnlyAtStandby) {
             moving.extend(only_at_source.topics.iter().cloned());
         }
         moving.retain(|name| !self.source.lacks_topic(name));
@@ -156,7 +156,9 @@ impl MirrorView<'_> {
                 },
             };
             match facts.problem() {
-                Some(problem) if problem.cause == Cause::SourceGone => without_original.push(name),
+                Some(problem) if problem.cause == UnreadyCause::SourceGone => {
+                    without_original.push(name)
+                }
                 Some(problem) => problems.add(name, problem),
                 None => {}
             }
@@ -180,10 +182,10 @@ impl MirrorView<'_> {
             let newest = self.states.topic(self.mirror, name);
             let is_mirrored = newest.is_some_and(|record| record.desired != DesiredState::Stopped);
             let problem = if has_newest_records && is_mirrored == records.contains_key(name) {
-                Cause::SourceGone.into()
+                UnreadyCause::SourceGone.into()
             } else {
                 Problem {
-                    cause: Cause::NotCopied,
+                    cause: UnreadyCause::NotCopied,
                     detail: format!("the newest state of {name} is not read"),
                 }
             };
@@ -223,21 +225,21 @@ impl MirrorView<'_> {
         records.into_keys().collect()
     }
 
-    fn topic_finding(&self, cause: &Cause, detail: &str, topics: &[Arc<str>]) -> Finding {
+    fn topic_finding(&self, cause: &UnreadyCause, detail: &str, topics: &[Arc<str>]) -> Finding {
         let source = self.source.name;
         let destination = self.destination.name;
         let words = in_words(topics);
 
         match cause {
-            Cause::Failed(code) => self.failure_finding(code.as_deref(), detail, topics),
-            Cause::Undecided => {
+            UnreadyCause::Failed(code) => self.failure_finding(code.as_deref(), detail, topics),
+            UnreadyCause::Undecided => {
                 let text = format!("neither mirror copies {words}");
                 let names = self.pairing.map(|pairing| &pairing.names);
                 let remedy =
                     names.map(|names| names.reason(WaitCause::Undecided, &in_command(topics)));
                 Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
             }
-            Cause::SourceGone => {
+            UnreadyCause::SourceGone => {
                 let text = format!(
                     "{source} no longer shows the original of {words}, and {destination} still \
                      has the copy"
@@ -248,23 +250,23 @@ impl MirrorView<'_> {
                 );
                 Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy)
             }
-            Cause::OnlyCopy => {
+            UnreadyCause::OnlyCopy => {
                 let text =
                     format!("{source} has {words}, which somebody has deleted at {destination}");
                 self.start_or_delete(text, topics)
             }
-            Cause::OnlyAtStandby => {
+            UnreadyCause::OnlyAtStandby => {
                 let text =
                     format!("only {source} has {words}, and no command has sent its clients there");
                 self.start_or_delete(text, topics)
             }
-            Cause::Ended => {
+            UnreadyCause::Ended => {
                 let text = format!("both clusters have lost or replaced {words}");
                 let remedy =
                     "wait for metadata_refresh_interval: truemirror then forgets the old topic";
                 Finding::new(Obstacle, Code::TopicEnded, text, remedy)
             }
-            Cause::TooManyPartitions => {
+            UnreadyCause::TooManyPartitions => {
                 let text = format!("{destination} has more partitions of {words} than {source}");
                 let remedy = format!(
                     "add the partitions at {source}; or, if no client uses them at {destination}: \
@@ -273,13 +275,13 @@ impl MirrorView<'_> {
                 );
                 Finding::new(Obstacle, Code::TooManyPartitions, text, remedy)
             }
-            Cause::Paused => {
+            UnreadyCause::Paused => {
                 let verb = if topics.len() == 1 { "is" } else { "are" };
                 let text = format!("{words} {verb} paused");
                 let remedy = format!("resume it first: {}", self.command("resume", topics));
                 Finding::new(Obstacle, Code::TopicPaused, text, remedy)
             }
-            Cause::NotCopied => {
+            UnreadyCause::NotCopied => {
                 let mirror = self.mirror;
                 let text = format!("{destination} has no complete copy of {words} yet: {detail}");
                 let remedy = format!("wait; truemirror describe --mirror {mirror} says why");

@@ -9,8 +9,8 @@ use truemirror_domain::takeover::Tiering;
 use truemirror_domain::topics::desired::{ConfigChange, Policy, Values, creation, held_configs};
 use truemirror_domain::topics::rescue::rescue_prefix;
 use truemirror_kafka::admin::{
-    AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective, passes,
-    to_be_copied, topic_configs, validate_topic_configs,
+    AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective,
+    is_retriable_admin_error, to_be_copied, topic_configs, validate_topic_configs,
 };
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
@@ -35,7 +35,7 @@ pub async fn may_create(
     };
     match validate(controller, &new_topic, timeout).await {
         Ok(()) => Ok(true),
-        Err(error) if error.code().is_none_or(passes) => Err(Unknown::of(error)),
+        Err(error) if error.code().is_none_or(is_retriable_admin_error) => Err(Unknown::of(error)),
         Err(error) => Ok(!is_denied(&error)),
     }
 }

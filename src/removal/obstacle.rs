@@ -5,7 +5,7 @@ use std::fmt;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_kafka::admin::{AdminError, passes};
+use truemirror_kafka::admin::{AdminError, is_retriable_admin_error};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_wire::error_code::ErrorCode;
@@ -111,7 +111,7 @@ impl Obstacle {
     pub(super) fn of_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
         let remedy = match error.code() {
             None | Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => return Err(Unknown::of(error)),
-            Some(code) if passes(code) => return Err(Unknown::of(error)),
+            Some(code) if is_retriable_admin_error(code) => return Err(Unknown::of(error)),
             Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
                 "start more brokers, or set mirror.topics.replication_factor"
             }

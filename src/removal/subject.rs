@@ -18,6 +18,7 @@ use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata};
 use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_rescue::RescueParts;
@@ -197,7 +198,6 @@ impl<'a> Subject<'a> {
         let log = Log::new(self.clusters[side], &self.partition(partition), topic_id);
         let log = log.with_timeout(self.settings.request_timeout);
 
-        let read_committed = false;
-        log.read(range, read_committed).sparing()
+        log.read(range, IsolationLevel::ReadUncommitted).sparing()
     }
 }

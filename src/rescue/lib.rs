@@ -23,6 +23,7 @@ use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
+use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_verify::zip::ZipReader;
@@ -249,11 +250,11 @@ impl Rescue {
         let undecided = from.max(bounds.destination_stable)..bounds.destination_end;
 
         // The source is always read as its consumers see it.
-        let read_source = |range| logs.source.read(range, true).sparing();
+        let read_source = |range| logs.source.read(range, ReadCommitted).sparing();
 
-        for (range, read_committed) in [(decided, true), (undecided, false)] {
+        for (range, isolation) in [(decided, ReadCommitted), (undecided, ReadUncommitted)] {
             let at_source = range.start.max(bounds.source_start)..range.end.min(bounds.source_end);
-            let copy = logs.destination.read(range, read_committed).sparing();
+            let copy = logs.destination.read(range, isolation).sparing();
             let mut pairs = ZipReader::new(read_source(at_source), [copy]);
 
             while let Some(pair) = pairs.next_pair().await.map_err(|unread| unread.error)? {
@@ -321,9 +322,8 @@ impl Rescue {
             let start = offset.max(bounds.destination_start);
             let end = offset.saturating_add(1).min(bounds.destination_end);
             let log = self.parts.log(Side::Destination, partition);
-            let read_committed = false;
             let batch = log
-                .read(start..end, read_committed)
+                .read(start..end, ReadUncommitted)
                 .sparing()
                 .next()
                 .await?;

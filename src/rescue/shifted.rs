@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_wire::records::Record;
@@ -18,9 +19,8 @@ pub(super) struct Originals {
 
 impl Originals {
     pub(super) fn new(source: &Log, range: std::ops::Range<i64>) -> Self {
-        let read_committed = true;
         Self {
-            reader: source.read(range, read_committed).sparing(),
+            reader: source.read(range, ReadCommitted).sparing(),
             buffered: VecDeque::new(),
         }
     }

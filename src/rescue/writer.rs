@@ -10,6 +10,7 @@ use truemirror_domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTA
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::isolation::IsolationLevel::ReadUncommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_wire::records::{Header, Record};
@@ -166,8 +167,7 @@ impl Writer {
         }
 
         let log = Log::new(&self.cluster, &self.partition, self.topic_id);
-        let read_committed = false;
-        let mut reader = log.read(end.saturating_sub(1).max(0)..end, read_committed);
+        let mut reader = log.read(end.saturating_sub(1).max(0)..end, ReadUncommitted);
         let last_batch = reader.next().await?;
         self.last_saved = last_batch.and_then(|mut batch| batch.records.pop());
 

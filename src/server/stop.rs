@@ -11,7 +11,7 @@ use tracing::warn;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::{Command, StopOptions};
-use truemirror_domain::state_topic::commands::Cause;
+use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
 use truemirror_wire::error_code::ErrorCode;
@@ -88,7 +88,7 @@ impl MirrorService {
         // A command that finds no topic fails, so it must not move the new topics.
         let command = pairing.as_ref().map(|pairing| Command {
             is_for_all: is_for_all(&request.patterns) && !recorded.is_empty(),
-            ..pairing.command(Cause::Failover, None)
+            ..pairing.command(PromotionCause::Failover, None)
         });
         let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
@@ -132,7 +132,7 @@ impl MirrorService {
             let promoting = command.insert(Command {
                 now_ms,
                 is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),
-                ..pairing.command(Cause::Failover, Some(&destination))
+                ..pairing.command(PromotionCause::Failover, Some(&destination))
             });
             let pair_topics = &promoting.snapshot.topics;
             for (name, facts) in pair_topics {

@@ -10,7 +10,7 @@ use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
-use truemirror_domain::state_topic::commands::Cause;
+use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{StopMirrorTopicsRequest, is_for_all};
 use truemirror_wire::switch_record::SwitchResult;
@@ -109,7 +109,7 @@ impl MirrorService {
         let destination = pairing.list_destination().await;
         let command = Command {
             is_for_all,
-            ..pairing.command(Cause::Switch, destination.as_deref())
+            ..pairing.command(PromotionCause::Switch, destination.as_deref())
         };
         let options = StopOptions {
             seen_offset: None,

@@ -9,12 +9,13 @@ pub fn key(name: &str) -> String {
     value(name)
 }
 
-/// A text in quotes. A text with backslashes, such as a regular expression, keeps them single if it
-/// can.
+/// A text in quotes. A text with backslashes, such as a regular expression, becomes a literal
+/// string if TOML allows that, so that its backslashes need no escape.
 pub fn value(text: &str) -> String {
     if text.contains('\\') && !text.chars().any(|c| c == '\'' || c.is_control()) {
         return format!("'{text}'");
     }
+
     let mut quoted = String::from("\"");
     for c in text.chars() {
         match c {

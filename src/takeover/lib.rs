@@ -96,7 +96,7 @@ struct CheckedLoad {
 }
 
 /// The purpose of one registration.
-enum Work<'a> {
+enum RegistrationWork<'a> {
     Cuts {
         cuts: &'a [Cut],
         tierings: &'a BTreeMap<Arc<str>, Tiering>,
@@ -106,7 +106,7 @@ enum Work<'a> {
     Nothing,
 }
 
-impl Work<'_> {
+impl RegistrationWork<'_> {
     fn partitions(&self) -> Vec<TopicPartition> {
         match self {
             Self::Cuts { cuts, .. } => cuts.iter().map(|cut| cut.partition.clone()).collect(),
@@ -364,7 +364,7 @@ impl Takeover {
         }
         let tierings = self.check_uploads(cuts).await?;
 
-        let work = Work::Cuts {
+        let work = RegistrationWork::Cuts {
             cuts,
             tierings: &tierings,
             permission,
@@ -380,7 +380,7 @@ impl Takeover {
         &self,
         cluster_info: &ClusterInfo,
         leftovers: Leftovers,
-        work: Work<'_>,
+        work: RegistrationWork<'_>,
     ) -> Result<Outcomes, TakeoverError> {
         let (statuses, heartbeats) = watch::channel(None);
         let logs = Arc::new(Logs::new(heartbeats));
@@ -426,14 +426,14 @@ impl Takeover {
     /// Gives the `abandoned` partitions back, and then does the work.
     async fn do_work(
         &self,
-        work: Work<'_>,
+        work: RegistrationWork<'_>,
         abandoned: Vec<TakenPartition>,
         lead: Leadership<'_>,
     ) -> Result<Outcomes, TakeoverError> {
         let given_back = Box::pin(self.give_back(abandoned)).await;
 
         match work {
-            Work::Cuts {
+            RegistrationWork::Cuts {
                 cuts,
                 tierings,
                 permission,
@@ -441,13 +441,13 @@ impl Takeover {
                 let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
                 cut.map(|()| Vec::new())
             }
-            Work::Loads(loads) => {
+            RegistrationWork::Loads(loads) => {
                 if let Err(error) = given_back {
                     warn!(%error, "partitions of an earlier process are not given back yet");
                 }
                 Ok(Box::pin(self.lead_loads(loads, lead)).await)
             }
-            Work::Nothing => given_back.map(|()| Vec::new()),
+            RegistrationWork::Nothing => given_back.map(|()| Vec::new()),
         }
     }
 

@@ -15,7 +15,7 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 use super::error::TakeoverError;
 use super::group::Outcomes;
 use super::load::{Load, TAKEOVER_PARTITIONS};
-use super::{CheckedLoad, Takeover, Work, uploads};
+use super::{CheckedLoad, RegistrationWork, Takeover, uploads};
 
 /// The outcomes that are known so far.
 type KnownOutcomes = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
@@ -63,7 +63,7 @@ impl Takeover {
         let leftovers = self.strays().find_leftovers(cluster_info.cordons).await?;
         let incomplete = leftovers.incomplete.clone();
         if leftovers.needs_registration {
-            Box::pin(self.as_broker(&cluster_info, leftovers, Work::Nothing)).await?;
+            Box::pin(self.as_broker(&cluster_info, leftovers, RegistrationWork::Nothing)).await?;
         }
         incomplete.map_or(Ok(()), Err)
     }
@@ -84,7 +84,7 @@ impl Takeover {
         }
 
         if !checked.is_empty() {
-            let work = Work::Loads(checked);
+            let work = RegistrationWork::Loads(checked);
             known.extend(Box::pin(self.as_broker(&cluster_info, leftovers, work)).await?);
         }
         Ok(())

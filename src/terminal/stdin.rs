@@ -26,6 +26,10 @@ pub enum StdinError {
     /// Not text.
     #[error("the line is not UTF-8")]
     NotText,
+    /// The prompt cannot be shown.
+    #[doc(hidden)]
+    #[error("cannot write the prompt to standard error: {0}")]
+    Prompt(#[source] io::Error),
 }
 
 /// A login message has room for sixteen times as many bytes.
@@ -73,7 +77,7 @@ impl Input {
 pub fn write_prompt(text: &str) -> Result<(), StdinError> {
     io::stderr()
         .write_all(text.as_bytes())
-        .map_err(StdinError::Read)
+        .map_err(StdinError::Prompt)
 }
 
 fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinError> {

@@ -14,6 +14,7 @@ use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
+use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
 use truemirror_wire::empties::is_empty;
@@ -395,7 +396,7 @@ impl Request {
         for transaction in left_out {
             if transaction.first_offset < last_stable {
                 let range = transaction.first_offset..transaction.first_offset.saturating_add(1);
-                let mut reader = self.sides.source.read(range, true);
+                let mut reader = self.sides.source.read(range, ReadCommitted);
                 if reader.next().await?.is_some_and(|batch| batch.is_aborted) {
                     continue;
                 }
@@ -531,7 +532,13 @@ impl Request {
         } else {
             PROOF_BYTES
         };
-        let window = tail(&self.sides.destination, floor..end, enough_bytes, true).await?;
+        let window = tail(
+            &self.sides.destination,
+            floor..end,
+            enough_bytes,
+            ReadCommitted,
+        )
+        .await?;
 
         let mut ownership = self.ownership();
         for batch in &window.batches {
@@ -597,14 +604,19 @@ impl Request {
 
     fn copy_from(&self, from: i64) -> VisibleReader {
         let range = from..self.destination_log_end_offset;
-        self.sides.destination.read(range, true)
+        self.sides.destination.read(range, ReadCommitted)
     }
 
     fn zip(&self, from: i64, source_bytes: usize) -> ZipReader {
         let range = from..self.destination_log_end_offset;
         // A committed read does not return the records that a stop copies behind the last stable
         // offset.
-        let source = self.sides.source.read(range, !self.is_stopping);
+        let isolation = if self.is_stopping {
+            ReadUncommitted
+        } else {
+            ReadCommitted
+        };
+        let source = self.sides.source.read(range, isolation);
         ZipReader::new(source.expecting(source_bytes), [self.copy_from(from)])
     }
 
@@ -677,7 +689,7 @@ impl Request {
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
         let end = self.source_last_stable_offset().await?;
         let range = self.destination_log_end_offset..end;
-        let mut reader = self.sides.source.read(range, true);
+        let mut reader = self.sides.source.read(range, ReadCommitted);
         Ok(comparer.look_ahead(side, &mut reader).await?)
     }
 }
@@ -692,8 +704,8 @@ async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignE
     }
 
     let first = written.start.max(ends.log_start)..written.start.saturating_add(1);
-    let copy = sides.destination.read(first.clone(), false);
-    let mut logs = ZipReader::new(sides.source.read(first, false), [copy]);
+    let copy = sides.destination.read(first.clone(), ReadUncommitted);
+    let mut logs = ZipReader::new(sides.source.read(first, ReadUncommitted), [copy]);
     let pair = logs.next_pair().await?;
     Ok(pair.is_some_and(|pair| pair.source.record.is_some() && pair.to_rescue().is_some()))
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
+use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted};
 
 use super::guarantees::Guarantees;
 use super::sides::{Sides, Unread};
@@ -23,8 +24,8 @@ pub(super) struct Beginning<'a> {
     pub(super) range: Range<i64>,
     /// The source's last stable offset.
     pub(super) source_end: i64,
-    /// True to leave out the destination's aborted transactions.
-    pub(super) committed: bool,
+    /// How the destination is read.
+    pub(super) isolation: IsolationLevel,
     pub(super) guarantees: Guarantees,
 }
 
@@ -34,9 +35,9 @@ impl Beginning<'_> {
     pub(super) async fn first_damaged_offset(&self) -> Result<Option<i64>, Unread> {
         let sides = self.sides;
         let range = &self.range;
-        let copy = || sides.destination.read(range.clone(), self.committed);
+        let copy = || sides.destination.read(range.clone(), self.isolation);
         let copies = self.replicas.iter().map(|id| copy().of_replica(*id));
-        let mut logs = ZipReader::new(sides.source.read(range.clone(), true), copies);
+        let mut logs = ZipReader::new(sides.source.read(range.clone(), ReadCommitted), copies);
 
         let indexes = (DESTINATION..).take(self.replicas.len());
         let mut replicas: Vec<_> = indexes.map(|log| (log, Comparer::new(true))).collect();
@@ -72,7 +73,7 @@ impl Beginning<'_> {
 
         // One replica is enough to find keys that the source has deleted.
         if let Some((_, comparer)) = replicas.first_mut() {
-            let mut later = sides.source.read(range.end..self.source_end, true);
+            let mut later = sides.source.read(range.end..self.source_end, ReadCommitted);
             let read = comparer.look_ahead(Side::Source, &mut later).await;
             read.map_err(Unread::source)?;
             if comparer.lacks(Side::Source) {

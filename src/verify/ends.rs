@@ -11,7 +11,7 @@ use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::PartitionError;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
-use truemirror_kafka::records::reader::may_pass;
+use truemirror_kafka::records::reader::is_retriable_leader_error;
 
 use super::VerifyOptions;
 
@@ -72,7 +72,9 @@ pub async fn read_ends(
 
 fn is_retriable(error: &EndsError) -> bool {
     match error {
-        EndsError::Partition(PartitionError::Refused { code, .. }) => may_pass(*code),
+        EndsError::Partition(PartitionError::Refused { code, .. }) => {
+            is_retriable_leader_error(*code)
+        }
         _ => true,
     }
 }

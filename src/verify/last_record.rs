@@ -7,6 +7,7 @@ use std::time::Duration;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::record_format::same;
+use truemirror_kafka::records::isolation::IsolationLevel::ReadUncommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_wire::fillers::{FILLER_TIME, is_filler};
@@ -32,7 +33,7 @@ pub async fn is_at_source(
         // A stopped topic can have an open transaction of its clients.
         let topic_id = cluster.leaders().topic_id(&partition.topic);
         let log = Log::new(cluster, partition, topic_id).within(timeout);
-        log.read(range, false).sparing()
+        log.read(range, ReadUncommitted).sparing()
     };
 
     for window in WINDOWS {

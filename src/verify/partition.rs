@@ -7,6 +7,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::reader::ReadError;
 
 use super::Progress;
@@ -201,10 +202,15 @@ impl PartitionCheck {
 
         // Aborted records of the destination's own clients are no difference. A committed read ends
         // at an open transaction.
-        let committed = plan.range.start < self.common.written_by_clients_below()
+        let reads_committed = plan.range.start < self.common.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
+        let isolation = if reads_committed {
+            ReadCommitted
+        } else {
+            ReadUncommitted
+        };
 
-        let mut pass = Pass::new(sides, plan.range, committed);
+        let mut pass = Pass::new(sides, plan.range, isolation);
         let difference = pass.run(&mut comparer, self.guarantees, counted).await;
         report.records = pass.records;
         report.bytes = pass.source_bytes;
@@ -222,7 +228,7 @@ impl PartitionCheck {
             start: plan.range.start,
             end: compared_end,
         });
-        let transactional = pass.transactional && !committed;
+        let transactional = pass.transactional && !reads_committed;
 
         let lacking = self.first_lacking_record(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
@@ -259,7 +265,7 @@ impl PartitionCheck {
             // Only a foreign writer uses transactions at the destination. An aborted one hides its
             // records from read_committed consumers.
             let mut comparer = Comparer::compacted_below(self.compacted_below);
-            let mut pass = Pass::new(sides, plan.range, true);
+            let mut pass = Pass::new(sides, plan.range, ReadCommitted);
             difference = pass
                 .run(&mut comparer, Guarantees::default(), counted)
                 .await?;
@@ -307,7 +313,12 @@ impl PartitionCheck {
             (Side::Destination, self.destination_ends),
         ] {
             let range = ends.log_start..ends.last_stable;
-            if self.sides.first_records(side, range, true).await?.is_some() {
+            if self
+                .sides
+                .first_records(side, range, ReadCommitted)
+                .await?
+                .is_some()
+            {
                 return Ok(true);
             }
         }
@@ -330,14 +341,11 @@ impl PartitionCheck {
             let Ok(ends) = self.sides.ends(side).await else {
                 continue;
             };
-            let end = match side {
-                Side::Source => ends.last_stable,
-                Side::Destination => ends.high_watermark,
+            let (end, isolation) = match side {
+                Side::Source => (ends.last_stable, ReadCommitted),
+                Side::Destination => (ends.high_watermark, ReadUncommitted),
             };
-            let mut reader = self
-                .sides
-                .log(side)
-                .read(range_end..end, side == Side::Source);
+            let mut reader = self.sides.log(side).read(range_end..end, isolation);
             let read = comparer.look_ahead(side, &mut reader).await;
             read.map_err(|error| Unread { side, error })?;
         }
@@ -380,7 +388,10 @@ impl PartitionCheck {
         ahead: LogRange,
         report: &mut PartitionReport,
     ) -> Result<Option<Difference>, Unread> {
-        let mut reader = self.sides.destination.read(ahead.start..ahead.end, false);
+        let mut reader = self
+            .sides
+            .destination
+            .read(ahead.start..ahead.end, ReadUncommitted);
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             if let Some(record) = batch.records.first() {
                 return Ok(Some(Difference {

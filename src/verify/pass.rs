@@ -3,6 +3,7 @@
 
 use truemirror_domain::side::Side;
 use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted};
 
 use super::Progress;
 use super::guarantees::Guarantees;
@@ -67,8 +68,8 @@ impl Drop for Counted<'_> {
 pub(super) struct Pass<'s> {
     sides: &'s Sides,
     range: LogRange,
-    /// True to read the destination as a read_committed consumer sees it.
-    committed: bool,
+    /// How the destination is read. The source is always read committed.
+    isolation: IsolationLevel,
     /// The offset of the last compared record.
     pub(super) position: i64,
     pub(super) records: u64,
@@ -81,11 +82,11 @@ pub(super) struct Pass<'s> {
 }
 
 impl<'s> Pass<'s> {
-    pub(super) fn new(sides: &'s Sides, range: LogRange, committed: bool) -> Self {
+    pub(super) fn new(sides: &'s Sides, range: LogRange, isolation: IsolationLevel) -> Self {
         Self {
             sides,
             range,
-            committed,
+            isolation,
             position: range.start,
             records: 0,
             source_bytes: 0,
@@ -103,8 +104,8 @@ impl<'s> Pass<'s> {
         counted: &mut Counted<'_>,
     ) -> Result<Option<Difference>, Unread> {
         let LogRange { start, end } = self.range;
-        let copy = self.sides.destination.read(start..end, self.committed);
-        let mut logs = ZipReader::new(self.sides.source.read(start..end, true), [copy]);
+        let copy = self.sides.destination.read(start..end, self.isolation);
+        let mut logs = ZipReader::new(self.sides.source.read(start..end, ReadCommitted), [copy]);
 
         while let Some(event) = logs.next().await? {
             if let ZipEvent::Batch(log) = event
@@ -160,8 +161,11 @@ impl<'s> Pass<'s> {
         };
 
         let rest = self.position..self.range.end;
-        let committed = self.committed || side == Side::Source;
-        let next = self.sides.first_records(side, rest, committed).await?;
+        let isolation = match side {
+            Side::Source => ReadCommitted,
+            Side::Destination => self.isolation,
+        };
+        let next = self.sides.first_records(side, rest, isolation).await?;
         let next_record = next.as_ref().and_then(|batch| batch.records.first());
         Ok(match next_record {
             Some(next) => format!("{here}, the next record is at {}", next.offset),

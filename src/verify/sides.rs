@@ -11,6 +11,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 
@@ -146,9 +147,9 @@ impl Sides {
         &self,
         side: Side,
         range: Range<i64>,
-        committed: bool,
+        isolation: IsolationLevel,
     ) -> Result<Option<VisibleBatch>, Unread> {
-        let mut reader = self.log(side).read(range, committed).sparing();
+        let mut reader = self.log(side).read(range, isolation).sparing();
         loop {
             let batch = reader
                 .next()

@@ -11,6 +11,7 @@ use truemirror_domain::records::align::{COMPARED_OFFSETS, CommonRecords};
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::reader::{ReadError, TransientError};
 use truemirror_kafka::records::tail::proof_start;
 
@@ -134,16 +135,21 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         common.below
     };
     // Aborted records are a difference only among the offsets that the mirror wrote.
-    let committed = common
+    let may_have_client_writes = common
         .running()
         .is_none_or(|turn| overlap_start < turn.written_from);
+    let isolation = if may_have_client_writes {
+        ReadCommitted
+    } else {
+        ReadUncommitted
+    };
     let rules = Rules {
         common,
         compacted_below: cleaning.compacted_below,
         common_end,
         ..Rules::default()
     };
-    let compared = compare_overlap(sides, overlap_start..overlap_end, committed, rules).await?;
+    let compared = compare_overlap(sides, overlap_start..overlap_end, isolation, rules).await?;
     let outcome = compared.outcome();
 
     // The records that stay must keep the markers of their transactions, or these would stay open
@@ -194,7 +200,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
             replicas: &read_replicas(sides).await?,
             range: overlap_start..surplus.from,
             source_end: source.last_stable,
-            committed,
+            isolation,
         };
         if let Some(own_from) = Box::pin(beginning.first_damaged_offset()).await? {
             let copied_end = outcome
@@ -234,7 +240,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
 async fn compare_overlap(
     sides: &Sides,
     overlap: Range<i64>,
-    committed: bool,
+    isolation: IsolationLevel,
     mut rules: Rules,
 ) -> Result<Comparison, Unread> {
     let below = rules.common_end;
@@ -245,17 +251,17 @@ async fn compare_overlap(
     let window_start = common.compared_from(overlap.start, overlap.end);
     let window = window_start..overlap.end;
 
-    let destination_reader = sides.destination.read(window.clone(), committed);
+    let destination_reader = sides.destination.read(window.clone(), isolation);
     let mut start = proof_start(destination_reader, below)
         .await
         .map_err(Unread::destination)?;
     if !rules.common.from_destination {
         // A source that has lost the marker of a copied transaction aborts it. The copy does not
         // show that the records were transactional.
-        let at_source = proof_start(sides.source.read(window, true), below).await;
+        let at_source = proof_start(sides.source.read(window, ReadCommitted), below).await;
         start = start.min(at_source.map_err(Unread::source)?);
     }
-    let compared = compare(sides, start..overlap.end, committed, rules).await?;
+    let compared = compare(sides, start..overlap.end, isolation, rules).await?;
 
     let outcome = compared.outcome();
     let differs_in_common_part = outcome.cut.is_some_and(|cut| cut < below);
@@ -266,7 +272,7 @@ async fn compare_overlap(
 
     // A side has lost records since the copy, so the logs can differ earlier.
     rules.common_end = 0;
-    compare(sides, overlap, committed, rules).await
+    compare(sides, overlap, isolation, rules).await
 }
 
 /// For a log that ends with a hole, the whole log is the surplus, because no reader gets to its
@@ -310,7 +316,7 @@ async fn whole_log_with_hole(
 /// it. Reads from `start` on, because each read that begins in the hole waits until its time limit,
 /// and this read waits at most once.
 async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSurplus> {
-    let mut reader = sides.destination.read(start..in_hole, false);
+    let mut reader = sides.destination.read(start..in_hole, ReadUncommitted);
     loop {
         match reader.next().await {
             Ok(Some(_)) => {}
@@ -348,11 +354,11 @@ async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
 async fn compare(
     sides: &Sides,
     range: Range<i64>,
-    committed: bool,
+    isolation: IsolationLevel,
     rules: Rules,
 ) -> Result<Comparison, Unread> {
-    let copy = sides.destination.read(range.clone(), committed).sparing();
-    let mut logs = ZipReader::new(sides.source.read(range, true).sparing(), [copy]);
+    let copy = sides.destination.read(range.clone(), isolation).sparing();
+    let mut logs = ZipReader::new(sides.source.read(range, ReadCommitted).sparing(), [copy]);
 
     let mut compared = Comparison::new(rules);
     while !compared.is_over()
@@ -385,7 +391,7 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
     }
 
     let start = from.saturating_sub(COMPARED_OFFSETS).max(log.start);
-    let mut reader = sides.destination.read(start..log.end, false);
+    let mut reader = sides.destination.read(start..log.end, ReadUncommitted);
     let mut first_offsets = BTreeMap::new();
     let mut ended_transactions: Vec<Range<i64>> = Vec::new();
 
@@ -421,7 +427,7 @@ async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64
     let mut width = 1_i64;
     while end > log_start {
         let start = end.saturating_sub(width).max(log_start);
-        let mut reader = sides.destination.read(start..end, false);
+        let mut reader = sides.destination.read(start..end, ReadUncommitted);
         let mut last_end = None;
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             last_end = Some(batch.end_offset);
@@ -447,7 +453,7 @@ async fn count_from(sides: &Sides, log: &Range<i64>, from: i64) -> Result<Surplu
     };
 
     let start = from.max(log.start);
-    let mut reader = sides.destination.read(start..log.end, false);
+    let mut reader = sides.destination.read(start..log.end, ReadUncommitted);
     while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
         surplus.from = surplus.from.min(batch.base_offset);
         let records = u64::try_from(batch.records.len()).unwrap_or(u64::MAX);

@@ -11,6 +11,7 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::LeaderEpoch;
+use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;
@@ -57,7 +58,7 @@ pub(super) async fn with_removed_stop(
         return Ok(common);
     }
 
-    let mut reader = sides.source.read(unshared, false).sparing();
+    let mut reader = sides.source.read(unshared, ReadUncommitted).sparing();
     while let Some(batch) = reader.next().await.map_err(Unread::source)? {
         if !batch.records.is_empty() {
             return Ok(common);
@@ -107,7 +108,11 @@ impl<'a> Uncompared<'a> {
         let running = running.filter(|turn| copied_end >= turn.copied_end);
 
         let start = copied_end.max(self.destination.log_start);
-        let mut reader = self.sides.destination.read(start..end, true).sparing();
+        let mut reader = self
+            .sides
+            .destination
+            .read(start..end, ReadCommitted)
+            .sparing();
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             let Some(first) = batch.records.first() else {
                 continue;
@@ -151,7 +156,7 @@ impl<'a> Uncompared<'a> {
         let mut lost_from = end;
         let mut start = end.saturating_sub(1);
         while kept_end < lost_from {
-            let reader = self.sides.log(side).read(start..lost_from, false);
+            let reader = self.sides.log(side).read(start..lost_from, ReadUncommitted);
             let batch = reader.sparing().next().await;
             match batch.map_err(|error| Unread { side, error })? {
                 Some(batch) if batch.leader_epoch <= history.source_epoch => {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use truemirror_domain::state_topic::commands::{Cause, Commands, CommandsKey, Promotion, Scope};
+use truemirror_domain::state_topic::commands::{
+    Commands, CommandsKey, Promotion, PromotionCause, Scope,
+};
 
 use self::fields::{CommandsFields, KeyFields};
 use crate::bounded::{EncodeError, Reader, Writer};
@@ -111,9 +113,9 @@ fn to_fields(commands: &Commands) -> CommandsFields {
         topic_id: commands.topic_id,
         time_ms: own.map_or(NO_TIME, |own| own.time_ms),
         cause: match own.map(|own| own.cause) {
-            None | Some(Cause::Failover) => 0,
-            Some(Cause::Switch) => 1,
-            Some(Cause::Release) => 2,
+            None | Some(PromotionCause::Failover) => 0,
+            Some(PromotionCause::Switch) => 1,
+            Some(PromotionCause::Release) => 2,
         },
         later_turn: own.and_then(|own| own.later_turn).unwrap_or(NO_TURN),
         seen_ms: commands.seen_ms.unwrap_or(NO_TIME),
@@ -126,9 +128,9 @@ fn from_fields(fields: &CommandsFields) -> Commands {
     let own = Promotion {
         time_ms: fields.time_ms,
         cause: match fields.cause {
-            1 => Cause::Switch,
-            2 => Cause::Release,
-            _ => Cause::Failover,
+            1 => PromotionCause::Switch,
+            2 => PromotionCause::Release,
+            _ => PromotionCause::Failover,
         },
         later_turn: Some(fields.later_turn).filter(|turn| *turn >= 0),
     };
@@ -157,7 +159,7 @@ mod tests {
             topic_id: TopicId([7; 16]),
             own: Some(Promotion {
                 time_ms: 1_700_000_000_000,
-                cause: Cause::Release,
+                cause: PromotionCause::Release,
                 later_turn: Some(4),
             }),
             seen_ms: Some(5),

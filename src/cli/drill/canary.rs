@@ -19,6 +19,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
@@ -229,7 +230,8 @@ impl Canary {
         end: i64,
     ) -> Result<Vec<Record>, StepError> {
         let id = self.id(cluster).await?;
-        let mut reader = Log::new(cluster, &self.partition(), id).read(from..end, true);
+        let mut reader =
+            Log::new(cluster, &self.partition(), id).read(from..end, IsolationLevel::ReadCommitted);
 
         let mut records = Vec::new();
         while let Some(batch) = reader.next().await? {

@@ -1,5 +1,5 @@
-//! Counts a burst of equal INFO lines about topics, in place of all but its first lines. Must not
-//! leave out a line of another level.
+//! Shortens a burst of equal INFO lines about topics: its first lines stay, and a count replaces
+//! the others. Must not leave out a line of another level.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -11,12 +11,14 @@ use tracing::field::Field;
 use tracing::{Event, Level, Subscriber, info};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// The lines of a burst that stay.
+/// The number of lines that stay at the beginning of a burst.
 const KEPT: usize = 20;
 
-/// The counts are written at this interval. A burst ends with an interval that has few lines.
+/// The counts are written at this interval. A burst ends with an interval in which at most
+/// [`KEPT`] lines were left out.
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// The lines that one call of a log macro has written in a burst.
 #[derive(Default)]
 struct Burst {
     kept: usize,
@@ -28,7 +30,7 @@ struct Burst {
 pub(super) struct Bursts(Arc<Mutex<HashMap<Identifier, Burst>>>);
 
 impl Bursts {
-    /// Never returns.
+    /// Logs the counts after each interval. Never returns.
     pub(super) fn report(&self) {
         loop {
             std::thread::sleep(INTERVAL);
@@ -41,7 +43,8 @@ impl Bursts {
         }
     }
 
-    /// Also forgets the bursts that have ended.
+    /// The message of each burst, and its lines that were left out since the last call. Forgets the
+    /// bursts that have ended.
     fn take_counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();
         let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,6 +58,7 @@ impl Bursts {
         counts
     }
 
+    /// False if the line is counted instead of written.
     fn admits(&self, event: &Event<'_>) -> bool {
         let metadata = event.metadata();
         if *metadata.level() != Level::INFO || metadata.fields().field("topic").is_none() {

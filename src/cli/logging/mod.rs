@@ -15,15 +15,16 @@ use truemirror_config::{Log, LogFormat};
 
 use self::targets::{ReleasedTargets, directives_for_modules};
 
+/// `RUST_LOG` wins over `log.level`. Fails if the directives are invalid.
 pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
-    let variable = std::env::var("RUST_LOG").unwrap_or_default();
-    let directives = if variable.is_empty() {
+    let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
+    let directives = if rust_log.is_empty() {
         &log.level
     } else {
-        &variable
+        &rust_log
     };
     let filter = EnvFilter::try_new(directives_for_modules(directives))
-        .map_err(|error| format!("RUST_LOG: found {variable:?}: {error}"))?;
+        .map_err(|error| format!("RUST_LOG: found {rust_log:?}: {error}"))?;
 
     // The level debug shows each line, so only the level info counts bursts.
     let is_info = filter.max_level_hint() == Some(tracing::level_filters::LevelFilter::INFO);

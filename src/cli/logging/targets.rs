@@ -38,28 +38,36 @@ pub(super) fn directives_for_modules(directives: &str) -> String {
     let mut own_directives: Vec<(&str, &str)> = directives
         .split(',')
         .map(str::trim)
-        .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
+        .map(split_after_target)
         .filter(|(requested, _)| requested.starts_with("truemirror::"))
         .collect();
-    // Of two directives for directive path the later applies, and the longer target must win.
+    // Of two directives for one path the later applies, and the longer target must win.
     own_directives.sort_by_key(|(requested, _)| requested.len());
 
     let mut translated = vec![directives.to_owned()];
     for (requested, level) in own_directives {
         for (path, target) in TARGETS {
-            let below = requested
+            // A directive names either a module below the row's target, or a parent of the target.
+            let submodule = requested
                 .strip_prefix(target)
                 .or_else(|| target.starts_with(requested).then_some(""));
-            translated.extend(below.map(|below| format!("{path}{below}{level}")));
+            translated.extend(submodule.map(|submodule| format!("{path}{submodule}{level}")));
         }
     }
     translated.join(",")
 }
 
+/// The target of a directive, and the rest with its span and level.
+fn split_after_target(directive: &str) -> (&str, &str) {
+    let target_end = directive.find(['=', '[']).unwrap_or(directive.len());
+    directive.split_at(target_end)
+}
+
 /// A format whose lines have the target in place of the module path.
 pub(super) struct ReleasedTargets<F> {
     format: F,
-    /// The text in front of the path. In JSON, the fields of the event come first.
+    /// The text in front of the path. In JSON the fields of the event come first, and one of them
+    /// could have the path too.
     key: &'static str,
 }
 
@@ -93,6 +101,7 @@ where
         let mut line = String::new();
         self.format
             .format_event(context, Writer::new(&mut line), event)?;
+
         if let Some(target) = target_of(module) {
             line = line.replacen(&format!("{key}{module}"), &format!("{key}{target}"), 1);
         }

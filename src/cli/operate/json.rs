@@ -157,47 +157,49 @@ fn late_writes(topic: &DescribedMirrorTopic) -> Option<LateWritesJson<'_>> {
 
 /// Partitions as an indented array with a final line feed.
 pub(super) fn partitions(rows: &[Row<'_>]) -> String {
-    let rows = rows.iter().map(|row| {
-        let partition = row.partition;
-        let reason = partition.error_message.as_deref().map(reason_text::decode);
-        let reason = reason.as_ref();
-        let held_configs = row
-            .topic
-            .held_configs
-            .iter()
-            .map(|config| (&*config.name, config.restored_value.as_deref()));
+    let partitions: Vec<_> = rows.iter().map(partition).collect();
+    to_json(&partitions) + "\n"
+}
 
-        PartitionJson {
-            mirror: &row.mirror.mirror_name,
-            topic: &row.topic.topic_name,
-            partition: partition.partition_index,
-            source_offset: partition.source_offset,
-            destination_offset: partition.destination_offset,
-            lag: partition.lag,
-            state: &partition.state_value,
-            retry_attempt: partition.retry_attempt,
-            error_message: reason.map(Reason::message),
-            reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
-            lag_seconds: seconds(partition.lag_ms),
-            undecided_records: known(partition.undecided_records),
-            source_log_start_offset: known(partition.source_log_start_offset),
-            next_retry_seconds: seconds(partition.next_retry_ms),
-            sidecar: partition.sidecar.as_deref(),
-            state_epoch: known(partition.state_epoch),
-            verified_share: fraction(partition.verified_share),
-            verified_offset: known(partition.verified_offset),
-            last_verified_seconds: seconds(partition.last_verified_ms),
-            desired_state: desired_state_name(row.topic.desired_state),
-            source_reachable: row.mirror.source_reachable,
-            held_configs: held_configs.collect(),
-            write_denied: row.topic.write_denied,
-            write_fence: row.mirror.write_fence.as_deref(),
-            rescue_topic: row.topic.rescue_topic.as_deref(),
-            writes_after_stop: late_writes(row.topic),
-            jobs: row.mirror.jobs.iter().map(job).collect(),
-        }
-    });
-    to_json(&rows.collect::<Vec<_>>()) + "\n"
+fn partition<'g>(row: &'g Row<'_>) -> PartitionJson<'g> {
+    let partition = row.partition;
+    let reason = partition.error_message.as_deref().map(reason_text::decode);
+    let reason = reason.as_ref();
+    let held_configs = row
+        .topic
+        .held_configs
+        .iter()
+        .map(|config| (&*config.name, config.restored_value.as_deref()));
+
+    PartitionJson {
+        mirror: &row.mirror.mirror_name,
+        topic: &row.topic.topic_name,
+        partition: partition.partition_index,
+        source_offset: partition.source_offset,
+        destination_offset: partition.destination_offset,
+        lag: partition.lag,
+        state: &partition.state_value,
+        retry_attempt: partition.retry_attempt,
+        error_message: reason.map(Reason::message),
+        reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
+        lag_seconds: seconds(partition.lag_ms),
+        undecided_records: known(partition.undecided_records),
+        source_log_start_offset: known(partition.source_log_start_offset),
+        next_retry_seconds: seconds(partition.next_retry_ms),
+        sidecar: partition.sidecar.as_deref(),
+        state_epoch: known(partition.state_epoch),
+        verified_share: fraction(partition.verified_share),
+        verified_offset: known(partition.verified_offset),
+        last_verified_seconds: seconds(partition.last_verified_ms),
+        desired_state: desired_state_name(row.topic.desired_state),
+        source_reachable: row.mirror.source_reachable,
+        held_configs: held_configs.collect(),
+        write_denied: row.topic.write_denied,
+        write_fence: row.mirror.write_fence.as_deref(),
+        rescue_topic: row.topic.rescue_topic.as_deref(),
+        writes_after_stop: late_writes(row.topic),
+        jobs: row.mirror.jobs.iter().map(job).collect(),
+    }
 }
 
 /// Mirrors as an indented array with a final line feed.
@@ -235,7 +237,7 @@ pub(super) fn changes(
         if topic.error_code.is_none() {
             let mut previews = removals.topics.iter();
             let preview = previews.find(|preview| preview.topic_name == topic.name);
-            change.removal = preview.map(|preview| removal(preview, removals.rescue));
+            change.removal = preview.map(|preview| removal(preview, removals));
         } else {
             change.error_message = Some(refusal(topic.error_code, topic.error_message.as_deref()));
         }
@@ -244,7 +246,7 @@ pub(super) fn changes(
     to_json(&topics.collect::<Vec<_>>()) + "\n"
 }
 
-fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
+fn removal<'g>(topic: &'g TopicRemoval, removals: &MirrorRemovals) -> RemovalJson<'g> {
     let cuts = topic.cuts.iter().map(|cut| CutJson {
         partition: cut.partition_index,
         from_offset: cut.from_offset,
@@ -265,7 +267,7 @@ fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
         records: known(topic.records),
         records_exact: topic.is_exact,
         records_only_at_destination: known(topic.only_at_destination),
-        rescue,
+        rescue: removals.rescue,
         partitions: cuts.collect(),
         obstacles: topic.obstacles.iter().map(|message| &**message).collect(),
     }

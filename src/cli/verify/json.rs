@@ -88,11 +88,18 @@ fn mirror<'r>(verified: &'r Verified<'_>) -> MirrorJson<'r> {
 }
 
 fn partition(report: &PartitionReport) -> PartitionJson<'_> {
-    let (result, difference, reason) = match &report.outcome {
-        Outcome::Equal => ("equal", None, None),
-        Outcome::Different(details) => ("different", Some(difference(details)), None),
-        Outcome::Unreadable { reason } => ("unreadable", None, Some(reason.as_str())),
-        Outcome::Uncertain { reason } => ("uncertain", None, Some(reason.as_str())),
+    let result = match &report.outcome {
+        Outcome::Equal => "equal",
+        Outcome::Different(_) => "different",
+        Outcome::Unreadable { .. } => "unreadable",
+        Outcome::Uncertain { .. } => "uncertain",
+    };
+    let (difference, reason) = match &report.outcome {
+        Outcome::Equal => (None, None),
+        Outcome::Different(details) => (Some(difference(details)), None),
+        Outcome::Unreadable { reason } | Outcome::Uncertain { reason } => {
+            (None, Some(reason.as_str()))
+        }
     };
 
     PartitionJson {

@@ -71,7 +71,7 @@ enum PartitionKind {
 
 /// Who says that it owns a partition, by [`Member::owned`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Claim {
+enum NewestClaim {
     Nobody,
     /// The member with this index has the newest claim, of this generation.
     Owner {
@@ -82,7 +82,7 @@ enum Claim {
     Contested(i32),
 }
 
-impl Claim {
+impl NewestClaim {
     /// The claim after one more `member` has claimed the partition in `generation`.
     fn with_claimant(self, member: usize, generation: i32) -> Self {
         let newest = match self {
@@ -105,15 +105,15 @@ impl Claim {
 /// into the result of [`sorted_members`].
 struct Slot<'a> {
     work: &'a Work,
-    claim: Claim,
+    claim: NewestClaim,
     target: Option<usize>,
 }
 
 impl<'a> Slot<'a> {
     fn owner(&self) -> Option<usize> {
         match self.claim {
-            Claim::Owner { member, .. } => Some(member),
-            Claim::Nobody | Claim::Contested(_) => None,
+            NewestClaim::Owner { member, .. } => Some(member),
+            NewestClaim::Nobody | NewestClaim::Contested(_) => None,
         }
     }
 
@@ -181,7 +181,7 @@ fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
 
     for slot in slots {
         let Some(member) = slot.target else { continue };
-        let is_free = slot.claim == Claim::Nobody || slot.owner() == Some(member);
+        let is_free = slot.claim == NewestClaim::Nobody || slot.owner() == Some(member);
         if is_free && let Some((_, share)) = now.get_mut(member) {
             share.push(slot.work.partition.clone());
         }
@@ -274,12 +274,12 @@ fn sorted_members(members: &[Member]) -> Vec<&Member> {
 /// A slot for each entry of `work`, in the same order. A claim on a partition that is not in `work`
 /// is ignored, because there is nothing to assign.
 fn slots_with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
-    let mut claims: HashMap<&TopicPartition, Claim> = HashMap::with_capacity(work.len());
+    let mut claims: HashMap<&TopicPartition, NewestClaim> = HashMap::with_capacity(work.len());
     for (index, member) in members.iter().enumerate() {
         // A member can name a partition twice. This is not a conflict.
         let owned: BTreeSet<&TopicPartition> = member.owned.iter().collect();
         for partition in owned {
-            let claim = claims.entry(partition).or_insert(Claim::Nobody);
+            let claim = claims.entry(partition).or_insert(NewestClaim::Nobody);
             *claim = claim.with_claimant(index, member.generation);
         }
     }
@@ -290,7 +290,7 @@ fn slots_with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'
             claim: claims
                 .get(&work.partition)
                 .copied()
-                .unwrap_or(Claim::Nobody),
+                .unwrap_or(NewestClaim::Nobody),
             target: None,
         })
         .collect()

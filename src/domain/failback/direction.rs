@@ -8,7 +8,7 @@
 use std::cmp::Ordering;
 
 use super::snapshot::{Direction, Link, Log, Site, Snapshot, TopicFacts};
-use crate::state_topic::commands::{Cause, Commands, Promotion};
+use crate::state_topic::commands::{Commands, Promotion, PromotionCause};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
 use crate::topics::ending::has_ended;
@@ -127,7 +127,7 @@ impl Position {
             has_claim,
             copied_from: record.source_topic_id,
             copied_into: record.destination_topic_id,
-            turn_in_history: site.round,
+            turn_in_history: site.turn_in_history,
         }
     }
 
@@ -339,7 +339,7 @@ impl Positions {
     }
 
     /// The record of this site after a command that sends clients to the destination.
-    pub(super) fn after_command(&self, cause: Cause, now_ms: i64) -> Commands {
+    pub(super) fn after_command(&self, cause: PromotionCause, now_ms: i64) -> Commands {
         let Self { ours, theirs, .. } = self;
         let direction = self.direction();
 
@@ -382,7 +382,7 @@ impl Positions {
             own: Some(promotion),
             seen_ms,
             was_held: false,
-            is_released: cause == Cause::Release || ours.is_released(),
+            is_released: cause == PromotionCause::Release || ours.is_released(),
         }
     }
 
@@ -412,7 +412,12 @@ fn later_side(order: Ordering) -> Direction {
 }
 
 /// The record of the destination after a command for this topic.
-pub fn topic_after_command(link: Link, facts: &TopicFacts, cause: Cause, now_ms: i64) -> Commands {
+pub fn topic_after_command(
+    link: Link,
+    facts: &TopicFacts,
+    cause: PromotionCause,
+    now_ms: i64,
+) -> Commands {
     let commands = Positions::of_topic(link, facts).after_command(cause, now_ms);
     Commands {
         topic_id: facts.destination.log.id().unwrap_or(commands.topic_id),
@@ -421,7 +426,11 @@ pub fn topic_after_command(link: Link, facts: &TopicFacts, cause: Cause, now_ms:
 }
 
 /// The record of the destination about new topics, after a command for all topics.
-pub fn new_topics_after_command(snapshot: &Snapshot, cause: Cause, now_ms: i64) -> Commands {
+pub fn new_topics_after_command(
+    snapshot: &Snapshot,
+    cause: PromotionCause,
+    now_ms: i64,
+) -> Commands {
     let mut commands = Positions::of_new_topics(snapshot).after_command(cause, now_ms);
 
     // The numbers in this record count no turns of a mirror, so they prove nothing about a stop.

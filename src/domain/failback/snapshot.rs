@@ -95,7 +95,7 @@ pub struct Site {
     /// The first partition has a recorded state.
     pub has_partitions: bool,
     /// The number of the last turn in the history of the first partition; 0 without a history.
-    pub round: i32,
+    pub turn_in_history: i32,
     /// The topic that a deleted mirror of the same name has stopped.
     pub stopped_before_deletion: Option<TopicId>,
 }

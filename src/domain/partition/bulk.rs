@@ -18,6 +18,7 @@
 use std::ops::{Range, Sub};
 use std::time::Duration;
 
+use super::bulk_error::BulkRequestError;
 use super::scans::Scans;
 use super::stop::TimePoint;
 use crate::append::Span;
@@ -86,7 +87,7 @@ pub enum Gate {
 
 /// The work of a partition, as far as it matters to a bulk fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum PartitionWork {
     Other,
     /// It copies records, and the state topic has LOG_TRUNCATION.
     Copies,
@@ -99,7 +100,7 @@ pub struct BulkInputs<'a, T> {
     pub now: T,
     /// The wall clock.
     pub now_ms: i64,
-    pub work: Work,
+    pub work: PartitionWork,
     pub stage: FillStage,
     /// This process has the lease, and no write of the partition's state is waiting or in flight.
     pub may_write: bool,
@@ -180,7 +181,7 @@ pub struct Bulk<T> {
 /// What a partition knows about the current stage of its fill.
 #[derive(Debug)]
 struct StageProgress<T> {
-    work: Work,
+    work: PartitionWork,
     stage: FillStage,
     gate: Gate,
     /// The partition goes on to MIRRORING without a further fill.
@@ -190,7 +191,7 @@ struct StageProgress<T> {
     copied: i64,
     request: Request<T>,
     /// Why the last request failed.
-    error: Option<String>,
+    error: Option<BulkRequestError>,
     /// The brokers show the configs of the stage.
     is_confirmed: bool,
     has_compaction_lag: bool,
@@ -250,7 +251,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     /// True if a stop may write its next control record now.
     pub fn may_fence(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
-            run.work == Work::Stops
+            run.work == PartitionWork::Stops
                 && run.is_confirmed
                 && (run.stage == FillStage::Closing || run.lacks_last_record())
         })
@@ -259,7 +260,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     /// True if a stop leaves the segments with fillers without a control record at their end.
     pub fn may_end_empty(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
-            (run.work, run.stage) == (Work::Stops, FillStage::Filling) && run.has_compaction_lag
+            (run.work, run.stage) == (PartitionWork::Stops, FillStage::Filling)
+                && run.has_compaction_lag
         })
     }
 
@@ -276,7 +278,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     /// Sets the [gate](Self::gate), and returns the next task.
     pub fn next(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let has_fillers = inputs.stage.needs_cleaner();
-        if inputs.work == Work::Other || (inputs.work == Work::Stops && !has_fillers) {
+        if inputs.work == PartitionWork::Other
+            || (inputs.work == PartitionWork::Stops && !has_fillers)
+        {
             self.run = None;
             return BulkTask::Wait;
         }
@@ -289,7 +293,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         run.gate = Gate::Shut;
 
         let task = match (inputs.work, inputs.copied) {
-            (Work::Stops, _) => run.stop(inputs),
+            (PartitionWork::Stops, _) => run.stop(inputs),
             // Somebody has reset the state of a partition that copies.
             _ if !self.is_wanted => {
                 run.gate = Gate::Open;
@@ -299,7 +303,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             (_, None) => BulkTask::Wait,
         };
 
-        if inputs.is_worthwhile && run.work == Work::Copies && run.is_at_horizon(inputs) {
+        if inputs.is_worthwhile && run.work == PartitionWork::Copies && run.is_at_horizon(inputs) {
             self.obstacle
                 .get_or_insert_with(|| BEHIND_HORIZON.to_owned());
         }
@@ -311,7 +315,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
-    pub fn checked(&mut self, response: Result<Checked, String>, now: T) -> bool {
+    pub fn checked(&mut self, response: Result<Checked, BulkRequestError>, now: T) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
         };
@@ -341,7 +345,12 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
     /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show
     /// the configs of the stage.
-    pub fn observed(&mut self, stage: FillStage, lag_ms: Result<Option<i64>, String>, now: T) {
+    pub fn observed(
+        &mut self,
+        stage: FillStage,
+        lag_ms: Result<Option<i64>, BulkRequestError>,
+        now: T,
+    ) {
         if let Some(run) = self.run.as_mut().filter(|run| run.stage == stage) {
             run.has_compaction_lag |= matches!(lag_ms, Ok(Some(1..)));
             run.responded(lag_ms.map(|lag| lag.is_some()), now + OBSERVE_PAUSE);
@@ -352,7 +361,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     pub fn scanned(
         &mut self,
         broker: BrokerId,
-        clean_below: Result<i64, String>,
+        clean_below: Result<i64, BulkRequestError>,
         is_cleaning_off: impl FnOnce() -> bool,
         now: T,
     ) -> bool {
@@ -404,10 +413,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 });
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
-            (_, Some(FillGoal { horizon: None, .. }), Work::Copies) => {
+            (_, Some(FillGoal { horizon: None, .. }), PartitionWork::Copies) => {
                 "checks how the destination can fill the holes"
             }
-            (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
+            (FillStage::Filling, Some(goal), PartitionWork::Copies) if run.is_confirmed => {
                 let FillGoal {
                     first_offset,
                     end_offset,
@@ -418,7 +427,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 let facts = progress(what, first_offset, run.copied, end_offset, now - since);
                 return Some(Reason::without_code(facts));
             }
-            (FillStage::Filling, _, Work::Copies) if !run.is_confirmed => {
+            (FillStage::Filling, _, PartitionWork::Copies) if !run.is_confirmed => {
                 "waits for cleanup.policy=delete at the destination, to fill the holes"
             }
             (FillStage::Closing, _, _) if !run.is_confirmed => {
@@ -516,7 +525,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         self.request(BulkTask::Observe(FillStage::Closing), now)
     }
 
-    fn responded(&mut self, is_confirmed: Result<bool, String>, until: T) {
+    fn responded(&mut self, is_confirmed: Result<bool, BulkRequestError>, until: T) {
         self.request = Request::Paused { until };
         self.is_confirmed = is_confirmed == Ok(true);
         self.error = is_confirmed.err();
@@ -668,8 +677,8 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
     /// not in sync, because clients wait for it.
     fn clean(&mut self, end: i64, when_clean: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let awaits_replica = match self.work {
-            Work::Stops => self.awaits_replica(inputs.now),
-            Work::Copies | Work::Other => self.absent.is_some(),
+            PartitionWork::Stops => self.awaits_replica(inputs.now),
+            PartitionWork::Copies | PartitionWork::Other => self.absent.is_some(),
         };
 
         let scans = self
@@ -737,7 +746,7 @@ mod tests {
     fn inputs(stage: FillStage, copied: i64) -> Inputs {
         BulkInputs {
             now: at(0),
-            work: Work::Copies,
+            work: PartitionWork::Copies,
             stage,
             may_write: true,
             is_allowed: true,
@@ -884,7 +893,10 @@ mod tests {
             (inputs(Closing, 1_000), Write(Cleaning)),
             (inputs(Closing, 0), Write(none)),
             (inputs(Cleaning, 0), Write(none)),
-            (with(Cleaning, 5, |one| one.work = Work::Other), Wait),
+            (
+                with(Cleaning, 5, |one| one.work = PartitionWork::Other),
+                Wait,
+            ),
         ] {
             assert_eq!(wanted().next(&inputs), task, "{inputs:?}");
         }
@@ -899,8 +911,8 @@ mod tests {
                 0,
                 true,
             ),
-            (Err("no response".to_owned()), 59, false),
-            (Err("no response".to_owned()), 60, true),
+            (Err(BulkRequestError::failed("no response")), 59, false),
+            (Err(BulkRequestError::failed("no response")), 60, true),
         ] {
             let mut bulk = wanted();
             bulk.next(&first);
@@ -937,7 +949,7 @@ mod tests {
     fn a_stop_rolls_the_segment_and_waits_for_the_cleaner() {
         let stops = |stage, stopped_end, second| BulkInputs {
             now: at(second),
-            work: Work::Stops,
+            work: PartitionWork::Stops,
             copied: None,
             source_end: None,
             stopped_end,
@@ -1004,8 +1016,8 @@ mod tests {
     #[test]
     fn a_broker_that_stays_down_halts_neither_the_copy_nor_a_stop() {
         for (work, last, gate) in [
-            (Work::Copies, Wait, Gate::Open),
-            (Work::Stops, Write(FillStage::None), Gate::Shut),
+            (PartitionWork::Copies, Wait, Gate::Open),
+            (PartitionWork::Stops, Write(FillStage::None), Gate::Shut),
         ] {
             let down = |stage, second| BulkInputs {
                 now: at(second),

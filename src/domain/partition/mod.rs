@@ -14,6 +14,7 @@
 
 mod beginning;
 mod bulk;
+mod bulk_error;
 mod events;
 mod failure;
 mod late;
@@ -31,7 +32,10 @@ mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
-pub use bulk::{BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, ROLL_MS, Work};
+pub use bulk::{
+    BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, PartitionWork, ROLL_MS,
+};
+pub use bulk_error::BulkRequestError;
 pub use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
 pub use late::{LEASE_GRACE, LateRequests, LogAtStop};

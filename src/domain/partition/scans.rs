@@ -7,6 +7,7 @@
 use std::ops::{Range, Sub};
 use std::time::Duration;
 
+use super::bulk_error::BulkRequestError;
 use super::stop::TimePoint;
 use crate::fill::progress;
 use crate::reasons::{Code, Reason};
@@ -41,7 +42,7 @@ struct Replica<T> {
     /// The next scan; `None` while a scan is under way.
     scan_at: Option<T>,
     /// Why the last scan failed.
-    error: Option<String>,
+    error: Option<BulkRequestError>,
     is_stuck: bool,
 }
 
@@ -101,7 +102,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
     pub(super) fn scanned(
         &mut self,
         broker: BrokerId,
-        clean_below: Result<i64, String>,
+        clean_below: Result<i64, BulkRequestError>,
         is_cleaning_off: impl FnOnce() -> bool,
         now: T,
     ) -> bool {
@@ -198,7 +199,12 @@ mod tests {
         );
         assert_eq!(scans.due(&[ONE, TWO], at(10)), []);
         scans.scanned(ONE, Ok(100), || false, at(10));
-        scans.scanned(TWO, Err("no response".to_owned()), || false, at(10));
+        scans.scanned(
+            TWO,
+            Err(BulkRequestError::failed("no response")),
+            || false,
+            at(10),
+        );
         assert_eq!(scans.due(&[ONE, TWO], at(11)), []);
         assert_eq!(
             scans.reason(at(11)).unwrap().message(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Draft, Refusal, StopOptions};
 use crate::failback::direction::{new_topics_after_command, topic_after_command};
 use crate::failback::snapshot::{Site, Snapshot, TopicFacts};
-use crate::state_topic::commands::{Cause, Commands, Scope};
+use crate::state_topic::commands::{Commands, PromotionCause, Scope};
 use crate::state_topic::notes::NoteKind;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
@@ -15,7 +15,7 @@ use crate::state_topic::values::{Addition, Claim, TopicValue};
 /// A command for a mirror that has a pair.
 #[derive(Clone, Debug)]
 pub struct Command {
-    pub cause: Cause,
+    pub cause: PromotionCause,
     /// Milliseconds since 1970.
     pub now_ms: i64,
     /// New topics belong to this cluster from now on.

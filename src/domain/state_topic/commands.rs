@@ -71,14 +71,14 @@ pub struct Promotion {
     /// Milliseconds since 1970. Each command of a site has a later time than its predecessor, so
     /// the time also identifies it. The times of different sites are never compared.
     pub time_ms: i64,
-    pub cause: Cause,
+    pub cause: PromotionCause,
     /// From this turn on, each stop at the other site is known to be later than this command.
     /// Version 0.3.0 records only turns.
     pub later_turn: Option<i32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Cause {
+pub enum PromotionCause {
     Switch,
     /// `failover`, `stop` or `promote`.
     Failover,

@@ -16,14 +16,14 @@ pub struct Candidate<'c> {
     /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that
     /// went round a ring.
     pub is_configured: bool,
-    pub origin: Origin,
+    pub origin: TopicOrigin,
 }
 
 /// Where the records of a source topic come from. It matters only for a mirror with a prefix.
 /// Without one, a copy has the name of its original, and the mirror in the other direction is a way
 /// back or a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum TopicOrigin {
     /// Clients of the source, or a third cluster.
     Elsewhere,
     /// A mirror in the other direction has copied the topic from the destination.
@@ -62,9 +62,9 @@ pub fn select(topic: Candidate<'_>) -> TopicSelection {
     }
 
     match topic.origin {
-        Origin::Elsewhere => TopicSelection::Selected,
-        Origin::Destination => TopicSelection::CopyOfDestination,
-        Origin::Unknown => TopicSelection::OriginUnknown,
+        TopicOrigin::Elsewhere => TopicSelection::Selected,
+        TopicOrigin::Destination => TopicSelection::CopyOfDestination,
+        TopicOrigin::Unknown => TopicSelection::OriginUnknown,
     }
 }
 
@@ -78,16 +78,16 @@ mod tests {
         name: "a.orders",
         is_internal: false,
         is_configured: true,
-        origin: Origin::Elsewhere,
+        origin: TopicOrigin::Elsewhere,
     };
 
     #[test]
     fn only_a_known_copy_of_the_destination_is_left_out() {
         for (origin, wanted, is_selected) in [
-            (Origin::Elsewhere, TopicSelection::Selected, true),
-            (Origin::Unknown, TopicSelection::OriginUnknown, true),
+            (TopicOrigin::Elsewhere, TopicSelection::Selected, true),
+            (TopicOrigin::Unknown, TopicSelection::OriginUnknown, true),
             (
-                Origin::Destination,
+                TopicOrigin::Destination,
                 TopicSelection::CopyOfDestination,
                 false,
             ),

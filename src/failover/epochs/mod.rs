@@ -44,7 +44,7 @@ pub async fn run(context: MirrorContext) {
 }
 
 /// What a topic waits for.
-enum Work {
+enum EpochWork {
     Raise,
     RestoreOrder,
 }
@@ -66,13 +66,13 @@ impl RaiseJob<'_> {
         let work_by_topic = states.model().pick_topics(mirror, |record| {
             let epochs = &record.leader_epochs;
             if epochs.raise == Raise::Due {
-                return Some(Work::Raise);
+                return Some(EpochWork::Raise);
             }
-            (!epochs.origins.is_empty()).then_some(Work::RestoreOrder)
+            (!epochs.origins.is_empty()).then_some(EpochWork::RestoreOrder)
         });
         work_by_topic.into_values().any(|work| match work {
-            Work::Raise => true,
-            Work::RestoreOrder => now >= self.next_restore,
+            EpochWork::Raise => true,
+            EpochWork::RestoreOrder => now >= self.next_restore,
         })
     }
 }

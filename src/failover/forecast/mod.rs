@@ -27,6 +27,7 @@ use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 
@@ -299,8 +300,7 @@ impl Forecaster {
         let source = &self.lister.context.source;
         let log = Log::new(source, &uncopied.partition, uncopied.source_topic_id)
             .within(RESPONSE_TIMEOUT);
-        let read_committed = false;
-        let mut reader = log.read(uncopied.range.clone(), read_committed);
+        let mut reader = log.read(uncopied.range.clone(), IsolationLevel::ReadUncommitted);
 
         let mut tail = Tail::new(uncopied.source.last_stable);
         while let Some(batch) = reader.next().await? {

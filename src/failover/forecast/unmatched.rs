@@ -7,6 +7,7 @@ use std::ops::Range;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_verify::Unread;
 use truemirror_verify::zip::ZipReader;
@@ -69,9 +70,8 @@ impl Overlap {
     async fn compare(&self, range: Range<i64>) -> Result<Matches, Unread> {
         let read = |side: Side| {
             let start = range.start.max(self.starts[side]);
-            let read_committed = true;
             self.logs[side]
-                .read(start..range.end, read_committed)
+                .read(start..range.end, IsolationLevel::ReadCommitted)
                 .sparing()
         };
         let copy = read(Side::Destination);

@@ -12,6 +12,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 use truemirror_kafka::records::tail::tail;
@@ -20,7 +21,7 @@ use truemirror_kafka::records::tail::tail;
 const HEAD_BYTES: usize = 64 * 1024;
 
 /// The watch reads uncommitted records too, because an open transaction shows its producer.
-const READ_COMMITTED: bool = false;
+const ISOLATION: IsolationLevel = IsolationLevel::ReadUncommitted;
 
 /// The first batches of a range.
 struct Head {
@@ -87,7 +88,7 @@ pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadEr
     sample.head = head.batches;
     if head.end < look.range.end {
         let rest = head.end..look.range.end;
-        let last = tail(log, rest, 0, READ_COMMITTED).await?;
+        let last = tail(log, rest, 0, ISOLATION).await?;
         sample.unread = last.from.saturating_sub(head.end);
         sample.tail = last.batches.iter().map(to_written).collect();
     }
@@ -98,7 +99,7 @@ pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadEr
 async fn read_head(log: &Log, mut range: Range<i64>, bytes: usize) -> Result<Head, ReadError> {
     let mut batches = Vec::new();
     let mut bytes_left = bytes;
-    let mut reader = log.read(range.clone(), READ_COMMITTED).sparing();
+    let mut reader = log.read(range.clone(), ISOLATION).sparing();
 
     while bytes_left > 0 {
         match Box::pin(reader.next()).await {
@@ -114,7 +115,7 @@ async fn read_head(log: &Log, mut range: Range<i64>, bytes: usize) -> Result<Hea
                 ..
             }) if log_start > position => {
                 range.start = log_start.min(range.end);
-                reader = log.read(range.clone(), READ_COMMITTED).sparing();
+                reader = log.read(range.clone(), ISOLATION).sparing();
             }
             Err(error) => return Err(error),
         }

@@ -8,7 +8,7 @@ use truemirror_config::NameFilter;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_kafka::offsets::transactions::{awaited, open_transactions};
+use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::groups::SwitchRounds;
 use truemirror_sync::jobs::RoundError;
@@ -75,7 +75,7 @@ impl Switcher {
             .find(|marker| topics.binary_search(&marker.partition.topic).is_ok());
         match pending {
             None => Ok(()),
-            Some(marker) => Err(Event::Waiting(awaited(&context.source, &marker))),
+            Some(marker) => Err(Event::Waiting(describe_wait(&context.source, &marker))),
         }
     }
 

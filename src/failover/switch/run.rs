@@ -10,7 +10,7 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, Task};
 use truemirror_domain::shard::{Command, StopOptions};
-use truemirror_domain::state_topic::commands::Cause;
+use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_wire::mirror_rpc::is_for_all;
@@ -292,7 +292,7 @@ impl<'s> SwitchRun<'s> {
         };
         let command = states.pairing(mirror).map(|pairing| Command {
             is_for_all: options.is_for_all,
-            ..pairing.command(Cause::Switch, None)
+            ..pairing.command(PromotionCause::Switch, None)
         });
 
         // The source can get records after the comparison, so an old one does not allow the stop.

@@ -20,7 +20,7 @@ pub struct Refusal {
 
 /// True if a refusal passes by itself: an election is under way, a broker is slow, or some brokers
 /// do not know a topic yet.
-pub fn passes(code: ErrorCode) -> bool {
+pub fn is_retriable_admin_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION

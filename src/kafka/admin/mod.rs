@@ -24,7 +24,7 @@ pub use self::configs::{
     describe_configs, describe_some_configs, effective, to_be_copied, topic_configs,
     validate_topic_configs,
 };
-pub use self::errors::{AdminError, Refusal, passes};
+pub use self::errors::{AdminError, Refusal, is_retriable_admin_error};
 pub(crate) use self::errors::{ensure_accepted, left_out, outcome};
 pub use self::topics::{
     Creatable, NewTopic, creatable_topic, create_partitions, create_topic, create_topics,

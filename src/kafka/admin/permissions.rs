@@ -12,18 +12,30 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connection::{Connection, RequestError};
 
-/// An ACL operation: its name in Kafka's tools and its code (`AclOperation`).
-pub type Operation = (&'static str, u32);
+/// An ACL operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Operation {
+    /// The name in Kafka's tools.
+    pub name: &'static str,
+    /// The code in Kafka's `AclOperation`, which is also its bit among the allowed operations.
+    pub code: u32,
+}
 
-pub const READ: Operation = ("Read", 3);
-pub const WRITE: Operation = ("Write", 4);
-pub const CREATE: Operation = ("Create", 5);
-pub const DELETE: Operation = ("Delete", 6);
-pub const ALTER: Operation = ("Alter", 7);
-pub const DESCRIBE: Operation = ("Describe", 8);
-pub const CLUSTER_ACTION: Operation = ("ClusterAction", 9);
-pub const DESCRIBE_CONFIGS: Operation = ("DescribeConfigs", 10);
-pub const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
+impl Operation {
+    const fn new(name: &'static str, code: u32) -> Self {
+        Self { name, code }
+    }
+}
+
+pub const READ: Operation = Operation::new("Read", 3);
+pub const WRITE: Operation = Operation::new("Write", 4);
+pub const CREATE: Operation = Operation::new("Create", 5);
+pub const DELETE: Operation = Operation::new("Delete", 6);
+pub const ALTER: Operation = Operation::new("Alter", 7);
+pub const DESCRIBE: Operation = Operation::new("Describe", 8);
+pub const CLUSTER_ACTION: Operation = Operation::new("ClusterAction", 9);
+pub const DESCRIBE_CONFIGS: Operation = Operation::new("DescribeConfigs", 10);
+pub const ALTER_CONFIGS: Operation = Operation::new("AlterConfigs", 11);
 
 /// What a broker sends in place of the allowed operations if it does not show them.
 const NOT_SHOWN: i32 = i32::MIN;
@@ -67,8 +79,8 @@ pub async fn allowed(
 /// The names of the operations of `needed` that `allowed` lacks.
 pub fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
     let lacks = |code: u32| (allowed >> code) & 1 == 0;
-    let missing = needed.iter().filter(|(_, code)| lacks(*code));
-    missing.map(|(name, _)| *name).collect()
+    let missing = needed.iter().filter(|operation| lacks(operation.code));
+    missing.map(|operation| operation.name).collect()
 }
 
 /// True if `allowed` certainly lacks the operation.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::network::errors::may_pass;
+use crate::network::errors::is_retriable_leader_error;
 
 /// The offset that a group has committed for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,6 @@ pub struct Committed {
 pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
 
 /// True for a retriable error: a coordinator moves, or still loads its state.
-pub fn passes(code: ErrorCode) -> bool {
-    code.is_of_coordinator() || may_pass(code)
+pub fn is_retriable_group_error(code: ErrorCode) -> bool {
+    code.is_of_coordinator() || is_retriable_leader_error(code)
 }

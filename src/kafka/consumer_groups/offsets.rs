@@ -21,7 +21,7 @@ use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorRespon
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
-pub use crate::consumer_groups::committed::{Committed, GroupOffsets, passes};
+pub use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
 use crate::consumer_groups::share_offsets::{
     alter_share_offsets, fetch_share_offsets, knows_share_groups,
 };
@@ -451,7 +451,7 @@ pub async fn commit_at(
     cluster: &Cluster,
     coordinator: BrokerId,
     group: &Arc<str>,
-    is_share: bool,
+    kind: GroupKind,
     offsets: &BTreeMap<TopicPartition, Committed>,
     timeout: Duration,
 ) -> Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError> {
@@ -460,7 +460,7 @@ pub async fn commit_at(
     }
 
     let connection = cluster.broker(coordinator, Lane::Groups).await?;
-    if is_share {
+    if kind == GroupKind::Share {
         return Ok(alter_share_offsets(&connection, group, offsets, timeout).await?);
     }
     Ok(commit_offsets(&connection, group, offsets, timeout).await?)

@@ -17,7 +17,7 @@ use truemirror_domain::types::{TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::consumer_groups::committed::{Committed, GroupOffsets, passes};
+use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
 use crate::network::connection::{Connection, RequestError};
 
 /// True if the broker at the other end supports share groups, and both requests of this module.
@@ -71,7 +71,7 @@ pub async fn share_group_topics(
     let groups = connection.call(&request, timeout).await?.groups;
 
     let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
-    if codes.any(passes) {
+    if codes.any(is_retriable_group_error) {
         return Ok(None);
     }
 
@@ -87,8 +87,9 @@ fn start_offsets(
     // not look like no offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let mut codes = partitions.map(|partition| ErrorCode(partition.error_code));
-    let is_retriable =
-        |code: &ErrorCode| *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && passes(*code);
+    let is_retriable = |code: &ErrorCode| {
+        *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && is_retriable_group_error(*code)
+    };
     if let Some(code) = codes.find(is_retriable) {
         return Err(code);
     }

@@ -198,7 +198,7 @@ impl Calls {
         &self,
         connection: &Connection,
         member_id: &Arc<str>,
-        claim: Claim<'_>,
+        claim: JoinData<'_>,
     ) -> Result<Pending<JoinGroupRequest>, CallError> {
         let subscription = ConsumerProtocolSubscription {
             topics: Vec::new(),
@@ -272,7 +272,7 @@ impl Calls {
 }
 
 /// The data that a member sends in its JoinGroup request.
-pub(super) struct Claim<'a> {
+pub(super) struct JoinData<'a> {
     pub(super) owned: &'a BTreeSet<TopicPartition>,
     pub(super) generation: i32,
     pub(super) user_data: Bytes,

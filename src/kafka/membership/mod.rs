@@ -54,7 +54,7 @@ use truemirror_wire::api::groups::{
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
-use self::calls::{CallError, Calls, Claim, MemberError};
+use self::calls::{CallError, Calls, JoinData, MemberError};
 use self::contact::MOVING_INTERVAL;
 use self::holdings::{Continuity, Holdings, Mailbox};
 pub use self::holdings::{GroupHandle, Identity, Membership};
@@ -229,7 +229,7 @@ impl GroupMember {
         loop {
             let connection = self.calls.connection(Lane::Group).await;
             let connection = connection.map_err(|error| self.on_coordinator_lost(error))?;
-            let claim = Claim {
+            let claim = JoinData {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
                 user_data: self.member_data().map_err(CallError::from)?,

@@ -485,7 +485,7 @@ impl TokenError {
 
 /// True for the errors of a partition's leader that a retry may overcome: after a moment, or at a
 /// new leader.
-pub fn may_pass(code: ErrorCode) -> bool {
+pub fn is_retriable_leader_error(code: ErrorCode) -> bool {
     [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
         ErrorCode::LEADER_NOT_AVAILABLE,

@@ -309,7 +309,7 @@ async fn pending_markers_at(
 }
 
 /// Says that the cluster waits for this marker, and what ends the wait.
-pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
+pub fn describe_wait(cluster: &Cluster, marker: &PendingMarker) -> String {
     format!(
         "transactional.id {} has an open transaction in topic {} at the {} (partition {}); end \
          the transaction, or wait for its transaction.timeout.ms",

@@ -23,7 +23,7 @@ use truemirror_wire::records::{Records, RecordsError};
 
 use crate::admin::{
     AdminError, Configs, Refusal, describe_broker_configs, describe_some_configs, effective,
-    passes, topic_configs, validate_topic_configs,
+    is_retriable_admin_error, topic_configs, validate_topic_configs,
 };
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
@@ -76,27 +76,28 @@ pub enum CleanerError {
 
 /// True if a broker has refused a request, and would refuse it again.
 fn is_lasting(error: &AdminError) -> bool {
-    let lasts = |code| !passes(code) && code != ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+    let lasts =
+        |code| !is_retriable_admin_error(code) && code != ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     error.code().is_some_and(lasts)
 }
 
-/// Why the fillers of a bulk fill might stay in this topic. `is_begun` is true if a partition of
-/// the topic has a stage: then truemirror itself has set a policy `delete`.
+/// Why the fillers of a bulk fill might stay in this topic. With a `topic_stage`, a fill of the
+/// topic has begun: then truemirror itself has set a policy `delete`.
 #[truemirror_host::boxed]
 pub async fn obstacle(
     destination: &Cluster,
     topic: &Arc<str>,
     replicas: &[BrokerId],
-    is_begun: bool,
+    topic_stage: Option<FillStage>,
     timeout: Duration,
 ) -> Result<Option<String>, CleanerError> {
     let connection = destination.any(Lane::Control).await;
     let connection = connection.map_err(CleanerError::Connect)?;
 
-    // The policy is read first, because the caller has only just read `is_begun`.
+    // The policy is read first, because the caller has only just read `topic_stage`.
     let configs = read_topic_configs(&connection, topic, timeout).await?;
     let own = topic_configs(&configs).own;
-    if !is_begun && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
+    if topic_stage.is_none() && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
         return Ok(Some(format!(
             "the cleaner does not work on the destination topic, because it has {POLICY}=delete"
         )));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
 
+use super::isolation::IsolationLevel;
 use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use crate::cluster::{Cluster, Lane};
 use crate::offsets::OffsetKind;
@@ -49,17 +50,20 @@ impl Log {
     }
 
     /// Sends no request yet.
-    pub fn read(&self, range: Range<i64>, read_committed: bool) -> VisibleReader {
+    pub fn read(&self, range: Range<i64>, isolation: IsolationLevel) -> VisibleReader {
         let log = self.clone();
         let mut options = self.options;
-        options.read_committed = read_committed;
+        options.read_committed = isolation == IsolationLevel::ReadCommitted;
         VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
     }
 
     /// The batch at `offset` with the record there, also of an open or aborted transaction. `None`
     /// for a hole.
     pub async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
-        let reader = self.read(offset..offset.saturating_add(1), false);
+        let reader = self.read(
+            offset..offset.saturating_add(1),
+            IsolationLevel::ReadUncommitted,
+        );
         reader.sparing().next().await
     }
 
@@ -104,7 +108,7 @@ impl Log {
 
     /// The producer of the first batch in `range` that is no control batch.
     pub async fn first_writer(&self, range: Range<i64>) -> Result<Option<ProducerId>, ReadError> {
-        let mut reader = self.read(range, false).sparing();
+        let mut reader = self.read(range, IsolationLevel::ReadUncommitted).sparing();
         while let Some(batch) = reader.next().await? {
             if batch.aborts.is_none() {
                 return Ok(Some(batch.producer_id));

@@ -4,6 +4,7 @@ pub mod append;
 pub mod cleaner;
 pub mod fetch_session;
 pub mod fetcher;
+pub mod isolation;
 pub mod log;
 pub mod read_error;
 pub mod reader;

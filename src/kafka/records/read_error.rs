@@ -142,7 +142,7 @@ pub enum TransientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::errors::may_pass;
+    use crate::network::errors::is_retriable_leader_error;
 
     #[test]
     fn only_retriable_errors_are_retried() {
@@ -154,7 +154,7 @@ mod tests {
             (ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, false),
             (ErrorCode::OFFSET_OUT_OF_RANGE, false),
         ] {
-            assert_eq!(may_pass(code), passes, "{code}");
+            assert_eq!(is_retriable_leader_error(code), passes, "{code}");
         }
     }
 }

@@ -28,7 +28,7 @@ use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
 
 use crate::cluster::{Cluster, Lane, Topics};
 use crate::network::backoff::Backoff;
-pub use crate::network::errors::may_pass;
+pub use crate::network::errors::is_retriable_leader_error;
 use crate::offsets::OffsetKind;
 use crate::offsets::log_ends::{EndsError, LogEnds};
 pub use crate::records::read_error::{ReadError, TransientError};
@@ -533,7 +533,7 @@ impl VisibleReader {
     fn check(&self, code: ErrorCode) -> Result<(), AttemptError> {
         match code {
             ErrorCode::NONE => Ok(()),
-            code if may_pass(code) => Err(TransientError::Refused(code).into()),
+            code if is_retriable_leader_error(code) => Err(TransientError::Refused(code).into()),
             code => Err(AttemptError::Fatal(ReadError::Refused {
                 partition: self.partition.clone(),
                 position: self.position,

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use truemirror_wire::records::Record;
 
+use super::isolation::IsolationLevel;
 use super::log::Log;
 use crate::records::reader::{ReadError, VisibleBatch, VisibleReader};
 
@@ -51,11 +52,11 @@ pub async fn tail(
     log: &Log,
     range: Range<i64>,
     enough_bytes: usize,
-    read_committed: bool,
+    isolation: IsolationLevel,
 ) -> Result<Tail, ReadError> {
     let range_start = range.start;
     let end = range.end;
-    let last = |offsets| read_last(log, range_start..end, offsets, read_committed);
+    let last = |offsets| read_last(log, range_start..end, offsets, isolation);
 
     if let Some(usual) = last(USUAL_OFFSETS).await? {
         let records = usual.batches.iter().flat_map(|batch| &batch.records);
@@ -80,7 +81,7 @@ async fn read_last(
     log: &Log,
     range: Range<i64>,
     offsets: i64,
-    read_committed: bool,
+    isolation: IsolationLevel,
 ) -> Result<Option<Tail>, ReadError> {
     let end = range.end;
     let mut from = end.saturating_sub(offsets).max(range.start).min(end);
@@ -88,7 +89,7 @@ async fn read_last(
     let limit_bytes = if offsets == 1 { usize::MAX } else { TAIL_BYTES };
 
     loop {
-        let reader = log.read(from..end, read_committed);
+        let reader = log.read(from..end, isolation);
         match read_window(reader, limit_bytes).await {
             // The log was trimmed meanwhile. The window begins higher with every try, so the loop
             // ends.

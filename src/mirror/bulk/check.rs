@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use truemirror_domain::partition::{BEHIND_HORIZON, Checked};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::{BEHIND_HORIZON, BulkRequestError, Checked};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::{BrokerId, TopicPartition};
@@ -48,11 +49,11 @@ pub(super) fn known_obstacle(
     ))
 }
 
-/// The horizon or the obstacle of each candidate. `is_begun`: a partition of the topic has a stage.
+/// The horizon or the obstacle of each candidate. `topic_stage` is `None` while no fill runs.
 pub(super) fn check(
     topic: Arc<str>,
     candidates: Vec<Candidate>,
-    is_begun: bool,
+    topic_stage: Option<FillStage>,
     cx: &Context,
 ) -> impl Future<Output = BulkResponse> + Send + use<> {
     let replicas = candidates
@@ -68,12 +69,18 @@ pub(super) fn check(
     let now_ms = (cx.parts.wall_clock_ms)();
 
     async move {
-        let of_topic = &Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout))
-            .await
-            .map_err(|error| error.to_string());
+        let of_topic = &Box::pin(obstacle(
+            &destination,
+            &topic,
+            &replicas,
+            topic_stage,
+            timeout,
+        ))
+        .await
+        .map_err(BulkRequestError::failed);
         let lag_ms = &Box::pin(compaction_lag(&destination, &topic, timeout))
             .await
-            .map_err(|error| error.to_string());
+            .map_err(BulkRequestError::failed);
 
         let clusters = BySide {
             source: &source,
@@ -85,7 +92,7 @@ pub(super) fn check(
                 (Err(error), _) | (_, Err(error)) => Err(error),
                 (Ok(None), Ok(lag_ms)) => {
                     let check = check_times(clusters, &candidate.name, now_ms, lag_ms, timeout);
-                    Box::pin(check).await.map_err(|error| error.to_string())
+                    Box::pin(check).await.map_err(BulkRequestError::failed)
                 }
             };
             (candidate.tag, result)

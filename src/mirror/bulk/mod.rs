@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::partition::{BulkTask, Checked};
+use truemirror_domain::partition::{BulkRequestError, BulkTask, Checked};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::{Scan, first_filler, lag_if_stage_in_force};
@@ -179,8 +179,8 @@ impl Bulks {
         effects: &mut Effects,
     ) {
         while let Some((topic, candidates)) = self.checks.pop_first() {
-            let is_begun = stage_of(&topic, cx).is_some();
-            effects.send(check(topic, candidates, is_begun, cx).map(Response::Bulk));
+            let topic_stage = stage_of(&topic, cx);
+            effects.send(check(topic, candidates, topic_stage, cx).map(Response::Bulk));
         }
 
         while let Some(((topic, number), observation)) = self.observations.pop_first() {
@@ -197,7 +197,7 @@ impl Bulks {
                     READ_TIMEOUT,
                 ))
                 .await;
-                let lag_ms = lag_ms.map_err(|error| error.to_string());
+                let lag_ms = lag_ms.map_err(BulkRequestError::failed);
                 Response::Bulk(BulkResponse::Observed {
                     stage,
                     tags,
@@ -266,7 +266,7 @@ impl Bulks {
         &mut self,
         partition: &mut Partition,
         broker: BrokerId,
-        clean_end: Result<i64, String>,
+        clean_end: Result<i64, BulkRequestError>,
         cx: &Context,
     ) {
         let name = partition.name().clone();
@@ -343,7 +343,7 @@ fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
 
 fn take_check(
     partition: &mut Partition,
-    result: Result<Checked, String>,
+    result: Result<Checked, BulkRequestError>,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -369,12 +369,12 @@ fn observed_brokers(
     partition: &Partition,
     stage: FillStage,
     cx: &Context,
-) -> Result<Vec<BrokerId>, String> {
+) -> Result<Vec<BrokerId>, BulkRequestError> {
     let leaders = cx.parts.destination.leaders();
     let metadata = leaders.partition(partition.name());
     let Some((metadata, leader)) = metadata.and_then(|metadata| Some((metadata, metadata.leader?)))
     else {
-        return Err("the partition has no leader".to_owned());
+        return Err(BulkRequestError::NoLeader);
     };
     Ok(match stage {
         FillStage::Filling => vec![leader],
@@ -398,13 +398,12 @@ fn start_scan(
     let mut task = JoinSet::new();
     task.spawn(async move {
         let scan = first_filler(&cluster, &name, topic_id, broker, range, timeout);
-        Box::pin(scan).await.map_err(|error| error.to_string())
+        Box::pin(scan).await.map_err(BulkRequestError::failed)
     });
 
     effects.send(async move {
         let result = task.join_next().await.and_then(Result::ok);
-        let result =
-            result.unwrap_or_else(|| Err("the scan has ended without a result".to_owned()));
+        let result = result.unwrap_or(Err(BulkRequestError::ScanEnded));
         let clean_end = result.map(|scan| match scan {
             Scan::Clean => end,
             Scan::FillerAt(offset) | Scan::ReadUpTo(offset) => offset,

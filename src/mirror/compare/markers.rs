@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, Shared};
 use tokio::time::Instant;
 use truemirror_domain::failback::transactions::PendingMarker;
 use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::offsets::transactions::{TransactionsError, awaited, pending_markers};
+use truemirror_kafka::offsets::transactions::{TransactionsError, describe_wait, pending_markers};
 use truemirror_verify::alignment::Request;
 use truemirror_verify::bounds::{Bounds, TIMEOUT};
 
@@ -74,7 +74,7 @@ pub(super) fn cause_to_wait(
 
     let partition = request.sides.partition();
     if let Some(marker) = markers.iter().find(|marker| marker.partition == *partition) {
-        return Some(awaited(destination, marker));
+        return Some(describe_wait(destination, marker));
     }
 
     // A marker can have landed after the end of the log was read, and before the coordinators

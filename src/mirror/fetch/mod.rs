@@ -23,7 +23,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use self::backlog::Backlog;
 use self::recoder::Recoder;
-use self::records::Origin;
+use self::records::FetchOrigin;
 pub(super) use self::records::{hole_read, source_log_read};
 use self::request::{Link, Request, may_fetch};
 use super::context::Context;
@@ -456,7 +456,7 @@ impl Fetchers {
                 && let Some((requested, partition)) =
                     by_key.get(index).zip(partitions.get_mut(member))
             {
-                let origin = Origin {
+                let origin = FetchOrigin {
                     offset: requested.offset,
                     fetcher: key,
                 };

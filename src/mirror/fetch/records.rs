@@ -11,6 +11,7 @@ use truemirror_domain::partition::{Cause, Event, SourceEnds};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::records::fetcher::Fetched;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::fillers::has_fillers;
@@ -32,7 +33,7 @@ const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The request that a partition's response belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Origin {
+pub(super) struct FetchOrigin {
     /// The first requested offset.
     pub(super) offset: i64,
     pub(super) fetcher: FetcherKey,
@@ -41,14 +42,14 @@ pub(super) struct Origin {
 /// Takes the response to a fetch. True if the partition advanced.
 pub(super) fn take(
     partition: &mut Partition,
-    origin: Origin,
+    origin: FetchOrigin,
     mut fetched: Fetched,
     held: &Arc<Held>,
     recoder: &mut Recoder,
     cx: &Context,
     effects: &mut Effects,
 ) -> bool {
-    let Origin { offset, fetcher } = origin;
+    let FetchOrigin { offset, fetcher } = origin;
     let is_beyond = |end| match fetched.error_code {
         ErrorCode::NONE => fetched.high_watermark > end || fetched.diverging.is_some(),
         code => code == ErrorCode::OFFSET_OUT_OF_RANGE,
@@ -299,7 +300,9 @@ pub(super) fn check_progress(
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
         let (tag, name) = partition.target();
         let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
-        let mut reader = log.with_patience(READ_TIMEOUT).read(offset..readable, true);
+        let mut reader = log
+            .with_patience(READ_TIMEOUT)
+            .read(offset..readable, IsolationLevel::ReadCommitted);
         effects.send_for(tag, async move {
             let end = match reader.next().await {
                 Ok(Some(batch)) => batch.base_offset.clamp(offset, readable),

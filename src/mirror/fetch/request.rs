@@ -10,10 +10,11 @@ use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
 use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
+use truemirror_kafka::records::isolation::IsolationLevel;
 
 use crate::context::{Context, TimedCluster};
 use crate::effects::{Effects, Timer};
-use crate::keys::{FetcherKey, Isolation, PartitionKey};
+use crate::keys::{FetcherKey, PartitionKey};
 use crate::memory::Memory;
 use crate::partition::{Partition, Partitions};
 use crate::response::{FetchEnd, Requested, Response};
@@ -109,7 +110,7 @@ impl Request {
             max_wait_ms: i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: self.min_bytes.min(number(self.max_bytes)),
             max_bytes: number(self.max_bytes),
-            read_committed: key.isolation == Isolation::ReadCommitted,
+            read_committed: key.isolation == IsolationLevel::ReadCommitted,
         };
         let reserved = memory.hold(key.destination, self.reserved_bytes);
         let TimedCluster { cluster, timeout } = cx.source();

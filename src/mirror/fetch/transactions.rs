@@ -7,19 +7,19 @@
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerId};
 use truemirror_kafka::records::fetcher::Fetched;
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::records::{RecordsError, is_abort_marker};
 
-use crate::keys::Isolation;
 use crate::partition::Partition;
 
 /// The size limit of a control batch that is read: it holds one small record.
 const MARKER_BYTES: usize = 64 * 1024;
 
-pub(super) fn isolation(partition: &Partition) -> Isolation {
+pub(super) fn isolation(partition: &Partition) -> IsolationLevel {
     match partition.undecided() {
-        None => Isolation::ReadCommitted,
-        Some(_) => Isolation::ReadUncommitted,
+        None => IsolationLevel::ReadCommitted,
+        Some(_) => IsolationLevel::ReadUncommitted,
     }
 }
 

@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
 use truemirror_domain::partition::{
-    Bulk, BulkInputs, BulkTask, Gate, Report, State, Stop, Work, write_state,
+    Bulk, BulkInputs, BulkTask, Gate, PartitionWork, Report, State, Stop, write_state,
 };
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -60,14 +60,14 @@ impl Partition {
     pub(crate) fn has_bulk_work(&self) -> bool {
         self.bulk.is_running()
             || self.fill_stage().needs_cleaner()
-            || self.bulk_work() == Work::Copies
+            || self.bulk_work() == PartitionWork::Copies
     }
 
-    fn bulk_work(&self) -> Work {
+    fn bulk_work(&self) -> PartitionWork {
         match (self.state(), self.recorded.value().state) {
-            (State::Copying { .. }, PartitionState::LogTruncation) => Work::Copies,
-            (State::Stopping { .. }, _) => Work::Stops,
-            _ => Work::Other,
+            (State::Copying { .. }, PartitionState::LogTruncation) => PartitionWork::Copies,
+            (State::Stopping { .. }, _) => PartitionWork::Stops,
+            _ => PartitionWork::Other,
         }
     }
 

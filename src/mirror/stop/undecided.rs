@@ -11,6 +11,7 @@ use futures::FutureExt;
 use tracing::warn;
 use truemirror_domain::failover::source_liveness::RECORDS;
 use truemirror_domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 
 use super::source_liveness::is_dead;
@@ -30,7 +31,9 @@ pub(crate) fn read_undecided(
     let (tag, name) = partition.target();
     let end_offset = range.end;
     let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
-    let mut reader = log.with_patience(READ_TIMEOUT).read(range, false);
+    let mut reader = log
+        .with_patience(READ_TIMEOUT)
+        .read(range, IsolationLevel::ReadUncommitted);
 
     let read = async move {
         let mut transactions = Transactions::default();

@@ -107,7 +107,7 @@ impl Kind {
         if side == Side::Destination {
             match connected.rights().await {
                 Ok(rights) if lacks(rights, self.right) => {
-                    let (right, _) = self.right;
+                    let right = self.right.name;
                     let found = format!(
                         "{side}: {right} on the cluster is missing, truemirror cannot {}",
                         self.change

@@ -14,7 +14,7 @@ use crate::survey::topics::TakenBy;
 /// A cause that can affect many topics, brokers or processes. The default output shows the remedy
 /// of only one row for each cause, so a variant has the facts that choose the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum RowCause {
     /// A server cannot be reached, for this kind of error.
     Unreachable(Discriminant<ConnectError>),
     /// A bootstrap server belongs to another cluster than the other servers.
@@ -58,12 +58,12 @@ pub(super) enum Cause {
 #[derive(Clone, Debug)]
 pub(super) struct Observation {
     pub(super) text: String,
-    pub(super) cause: Option<Cause>,
+    pub(super) cause: Option<RowCause>,
     /// The topic that the text is about; the first one if there are several.
     pub(super) topic: Option<Arc<str>>,
 }
 
-impl Cause {
+impl RowCause {
     /// An observation of this cause at a broker or a process.
     pub(super) fn observed(self, text: String) -> Observation {
         Observation {

@@ -30,7 +30,7 @@ use truemirror_wire::api::producers::DescribeProducersRequest;
 use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::schema::Request;
 
-use super::cause::{Cause, Observation};
+use super::cause::{Observation, RowCause};
 use super::report::{CheckReport, some};
 use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
@@ -160,7 +160,7 @@ pub(super) async fn connect(
         report.fail(
             &check,
             label,
-            Cause::OtherCluster.observed(found),
+            RowCause::OtherCluster.observed(found),
             "name only servers of one cluster in bootstrap_servers",
         );
     }
@@ -179,7 +179,7 @@ fn unreachable_server(server: &Address, error: &ConnectError) -> Observation {
         | ConnectError::AnotherCluster { .. } => chain(error).to_string(),
         _ => format!("{server}: {}", chain(error)),
     };
-    Cause::Unreachable(discriminant(error)).observed(text)
+    RowCause::Unreachable(discriminant(error)).observed(text)
 }
 
 /// Connects to one address and returns the cluster id, if the broker gives it.
@@ -252,7 +252,7 @@ fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut C
         report.fail(
             check,
             label,
-            Cause::Unreachable(discriminant(error)).observed(found),
+            RowCause::Unreachable(discriminant(error)).observed(found),
             format!(
                 "this host must reach the address in advertised.listeners of broker {id}: {}",
                 remedy(error)
@@ -282,7 +282,7 @@ fn check_versions(connected: &Connected, label: &str, report: &mut CheckReport) 
                 continue;
             };
             let found = format!("broker {id}: {error}");
-            let cause = Cause::MissingApi(need.api_key);
+            let cause = RowCause::MissingApi(need.api_key);
             is_complete = false;
 
             match need.without {

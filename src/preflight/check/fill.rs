@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::cause::Cause;
+use super::cause::RowCause;
 use super::report::CheckReport;
 use crate::survey::Pair;
 use crate::survey::cost::estimate;
@@ -34,7 +34,7 @@ pub(super) async fn check(
         let found = format!("{}: {}", cost.topic, cost.found);
         match &cost.refusal {
             Some(remedy) => {
-                let found = Cause::PrefixLimit.at_topic(&cost.topic, found);
+                let found = RowCause::PrefixLimit.at_topic(&cost.topic, found);
                 report.fail(check, label, found, remedy);
             }
             None => report.ok(check, label, found),

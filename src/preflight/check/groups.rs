@@ -15,7 +15,7 @@ use truemirror_kafka::consumer_groups::configs::{
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::cause::Cause;
+use super::cause::RowCause;
 use super::grants::{Kind, Rights, Scope};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
@@ -70,7 +70,7 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
                 report.warn(
                     CHECK,
                     &pair.mirror.name,
-                    Cause::GroupRequestFailed.observed(found),
+                    RowCause::GroupRequestFailed.observed(found),
                     "check again; if the error remains, look at the source broker's log",
                 );
             }
@@ -227,7 +227,7 @@ async fn check_commit_right(
             Ok(response) => response,
             Err(error) => {
                 let found = format!("destination broker {broker}: {}", chain(&error));
-                let found = Cause::GroupRequestFailed.observed(found);
+                let found = RowCause::GroupRequestFailed.observed(found);
                 report.fail(CHECK, label, found, "look at the destination broker's log");
                 continue;
             }

@@ -35,7 +35,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
-use self::cause::{Cause, Observation};
+use self::cause::{Observation, RowCause};
 use self::clusters::connect;
 pub use self::grants::{GrantFlags, GrantOptions, Grants, UnknownSide, grants};
 use self::report::CheckReport;
@@ -49,9 +49,6 @@ use super::survey::{self, Connected, Pair, Remedy};
 
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
-
-/// The remedy of a row whose finding already names it.
-const SEE_FOUND: &str = "follow the text under found";
 
 /// The configuration of this site, and with the file of a pair that of the other site.
 pub struct Sites {
@@ -238,8 +235,8 @@ async fn check_copy(
     old_copies::check(pair, report);
     for row in plan::unselected::rows(pair) {
         let found = format!("{}: {}", row.name, row.remark);
-        let found = Cause::Unselected.at_topic(&row.name, found);
-        report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
+        let found = RowCause::Unselected.at_topic(&row.name, found);
+        report.warn("unselected topic", &row.mirror, found, Remedy::in_finding());
     }
 
     groups::check(pair, report).await;
@@ -268,7 +265,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
         let outcome = existing.outcomes.get(&*row.name);
         let found = |text| Observation {
             text,
-            cause: outcome.cloned().map(Cause::Existing),
+            cause: outcome.cloned().map(RowCause::Existing),
             topic: Some(row.name.as_str().into()),
         };
 
@@ -289,7 +286,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
                 "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the \
                  topic",
             ),
-            Action::Refused => report.fail(what, mirror, found(text), SEE_FOUND),
+            Action::Refused => report.fail(what, mirror, found(text), Remedy::in_finding()),
             Action::Unknown => report.warn(what, mirror, found(text), "run truemirror plan"),
             _ => report.ok(what, mirror, text),
         }

@@ -13,7 +13,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
 
-use super::cause::Cause;
+use super::cause::RowCause;
 use super::report::{CheckReport, Verdict};
 use crate::survey::{Pair, Remedy};
 
@@ -66,6 +66,7 @@ pub(super) async fn check(
                 None => continue,
             };
             let remedy = Remedy {
+                is_in_finding: false,
                 text: finding.remedy,
                 grantee: finding.grantee,
             };
@@ -123,7 +124,7 @@ async fn check_listeners(mirror: &str, processes: &[Process], report: &mut Check
             report.warn(
                 "listener",
                 mirror,
-                Cause::UnreachableListener.observed(found),
+                RowCause::UnreachableListener.observed(found),
                 "open this port between all hosts of truemirror",
             );
         }

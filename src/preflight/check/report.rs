@@ -8,7 +8,7 @@ use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::tools::Grantee;
 use truemirror_terminal::output::abridged;
 
-use super::cause::{Cause, Observation};
+use super::cause::{Observation, RowCause};
 use crate::survey::{Remedy, SurveyError};
 
 /// The result of one check.
@@ -43,11 +43,13 @@ pub(super) struct Row {
     pub(super) result: Verdict,
     pub(super) found: String,
     /// `None` if the row is never folded with other rows.
-    pub(super) cause: Option<Cause>,
+    pub(super) cause: Option<RowCause>,
     /// The topic that `found` is about.
     pub(super) topic: Option<Arc<str>>,
     /// The remedy; empty if there is nothing to do.
     pub(super) what_to_do: String,
+    /// `found` names the remedy, and `what_to_do` only points to it.
+    pub(super) is_remedy_in_found: bool,
     /// Who gets a right, if the remedy grants one.
     pub(super) grantee: Option<Grantee>,
 }
@@ -113,6 +115,7 @@ impl CheckReport {
             cause: found.cause,
             topic: found.topic,
             what_to_do: remedy.text,
+            is_remedy_in_found: remedy.is_in_finding,
             grantee: remedy.grantee,
         });
     }

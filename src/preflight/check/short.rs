@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use truemirror_terminal::output::counted;
 
-use super::SEE_FOUND;
 use super::grants::Script;
 use super::report::{Row, Verdict, some};
 use super::table::Findings;
@@ -76,7 +75,7 @@ impl Entry<'_> {
             text += &format!("      {count} more of this kind: {}\n", some(&subjects));
         }
 
-        if what_to_do != SEE_FOUND {
+        if !self.first.is_remedy_in_found {
             text += &format!("      {what_to_do}\n");
         }
         text
@@ -115,8 +114,9 @@ fn missing_rights(script: &Script, rows: &[&Row]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::cause::Cause;
+    use crate::check::cause::RowCause;
     use crate::check::report::CheckReport;
+    use crate::survey::Remedy;
 
     #[test]
     fn a_cause_of_many_topics_stands_once() {
@@ -124,10 +124,10 @@ mod tests {
         let topics = ["a", "b", "c"];
         for name in topics {
             report.ok("topics", "m", name);
-            let found = Cause::UnfitPartitions.at_topic(name, format!("{name}: refused"));
+            let found = RowCause::UnfitPartitions.at_topic(name, format!("{name}: refused"));
             report.fail("topics", "m", found, "repair");
         }
-        report.fail("topics", "m", "a: hidden", SEE_FOUND);
+        report.fail("topics", "m", "a: hidden", Remedy::in_finding());
         let text = Findings::new(report, Vec::new()).short();
         assert_eq!(
             Vec::from_iter(text.lines().map(str::trim)),

@@ -188,7 +188,7 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
 }
 
 fn operation_names(operations: &[Operation]) -> String {
-    let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = operations.iter().map(|operation| operation.name).collect();
     names.join(" or ")
 }
 

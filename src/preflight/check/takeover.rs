@@ -4,9 +4,9 @@
 use truemirror_config::Destination;
 use truemirror_takeover::Takeover;
 
+use super::DESTINATION;
 use super::report::CheckReport;
-use super::{DESTINATION, SEE_FOUND};
-use crate::survey::Connected;
+use crate::survey::{Connected, Remedy};
 
 const CHECK: &str = "takeover";
 
@@ -28,6 +28,6 @@ pub(super) async fn check(
             );
             report.ok(CHECK, DESTINATION, found);
         }
-        Err(error) => report.fail(CHECK, DESTINATION, error.to_string(), SEE_FOUND),
+        Err(error) => report.fail(CHECK, DESTINATION, error.to_string(), Remedy::in_finding()),
     }
 }

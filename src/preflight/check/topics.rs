@@ -11,7 +11,7 @@ use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
-use super::cause::{Cause, Observation};
+use super::cause::{Observation, RowCause};
 use super::grants::{Kind, ORIGINAL, Rights, Scope};
 use super::permissions::{
     ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
@@ -74,7 +74,7 @@ fn planned_topics<'t>(
                     report.warn(
                         "tiered storage",
                         label,
-                        Cause::TieredStorage.at_topic(name, found),
+                        RowCause::TieredStorage.at_topic(name, found),
                         "plan the destination's disks for the whole topic",
                     );
                 }
@@ -85,8 +85,8 @@ fn planned_topics<'t>(
                 creatable = creatable.saturating_add(usize::from(is_new));
             }
             TopicPlan::Unfit(reason) => {
-                let found = Cause::UnfitPartitions.at_topic(name, format!("{name}: {reason}"));
-                report.fail("partitions", label, found, super::SEE_FOUND);
+                let found = RowCause::UnfitPartitions.at_topic(name, format!("{name}: {reason}"));
+                report.fail("partitions", label, found, Remedy::in_finding());
             }
             TopicPlan::Uncreatable(error) => {
                 refused = refused.saturating_add(1);
@@ -95,8 +95,8 @@ fn planned_topics<'t>(
             }
             TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
             TopicPlan::Taken { by, reason } => {
-                let found = Cause::Taken(by.clone()).at_topic(name, format!("{name}: {reason}"));
-                report.fail("topics", label, found, super::SEE_FOUND);
+                let found = RowCause::Taken(by.clone()).at_topic(name, format!("{name}: {reason}"));
+                report.fail("topics", label, found, Remedy::in_finding());
             }
             TopicPlan::Leave(_) | TopicPlan::StandsBy(_) => {}
         }
@@ -133,7 +133,7 @@ fn planned_topics<'t>(
 fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> Observation {
     Observation {
         text,
-        cause: error.refusal.map(Cause::Refused),
+        cause: error.refusal.map(RowCause::Refused),
         topic: topic.cloned(),
     }
 }
@@ -207,7 +207,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
         report.warn(
             "topics",
             label,
-            Cause::CopyInRing.at_topic(tools.topic(name), found),
+            RowCause::CopyInRing.at_topic(tools.topic(name), found),
             "add its name to mirror.topics.include or to mirror.topics.exclude",
         );
     }
@@ -229,7 +229,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
             report.warn(
                 "topics",
                 label,
-                Cause::InternalTopic.at_topic(name, found),
+                RowCause::InternalTopic.at_topic(name, found),
                 "nothing; to remove this row, add the topic to mirror.topics.exclude",
             );
         }
@@ -240,7 +240,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
         if !topic.error.is_none() {
             let remedy = format!("look at the topic with {}", tools.describe_topic(name));
             let found = format!("{name}: {}", topic.error);
-            let found = Cause::TopicError(topic.error).at_topic(name, found);
+            let found = RowCause::TopicError(topic.error).at_topic(name, found);
             report.fail("topics", label, found, remedy);
         } else {
             matched.insert(Arc::clone(name), topic.clone());
@@ -363,7 +363,7 @@ async fn check_rights(
     }
 
     let mut fail = |text| {
-        let found = Cause::RightsUnknown.observed(text);
+        let found = RowCause::RightsUnknown.observed(text);
         report.fail(check, label, found, "look at the broker's log");
     };
     let connection = match cluster.cluster.any(Lane::Control).await {
@@ -387,7 +387,7 @@ async fn check_rights(
     }
 
     if lacking.is_empty() {
-        let names: Vec<&str> = needed.iter().map(|(name, _)| *name).collect();
+        let names: Vec<&str> = needed.iter().map(|operation| operation.name).collect();
         let found = format!("{}; topics: {}", names.join(", "), topics.len());
         return report.ok(check, label, found);
     }
@@ -397,7 +397,7 @@ async fn check_rights(
         let found = Observation {
             text: format!("{} is missing for {}", operations.join(", "), some(&topics)),
             topic: topics.first().copied().cloned(),
-            cause: Some(Cause::MissingRights(operations)),
+            cause: Some(RowCause::MissingRights(operations)),
         };
         report.fail(
             check,

@@ -13,7 +13,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 
-use super::cause::Cause;
+use super::cause::RowCause;
 use super::report::CheckReport;
 use crate::survey::Pair;
 use crate::survey::samples::holes_in;
@@ -49,7 +49,7 @@ pub(super) async fn check(pair: &Pair<'_>, topics: &[Arc<str>], report: &mut Che
         {
             let rates = rates.of_markers(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
-            let found = Cause::FastTransactions.at_topic(&name.topic, found);
+            let found = RowCause::FastTransactions.at_topic(&name.topic, found);
             let remedy = Rates::remedy(pair.mirror.fill.method);
             report.warn("transactions", &pair.mirror.name, found, remedy);
         }

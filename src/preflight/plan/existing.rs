@@ -16,7 +16,7 @@ use super::rows::{Action, Row};
 use crate::survey::topics::{MirrorTopics, TopicPlan, count};
 use crate::survey::{self, Pair};
 
-const WHAT: &str = "existing topic";
+const WHAT: &str = super::rows::EXISTING_TOPIC;
 
 /// The plan for the existing topics.
 #[derive(Debug, Default)]

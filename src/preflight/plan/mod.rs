@@ -53,7 +53,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     let destination = match connect(Endpoint::destination(config)).await {
         Ok(destination) => destination,
         Err(error) => {
-            let row = Row::new("all", "destination", "", Action::Unknown);
+            let row = Row::new("all", rows::DESTINATION, "", Action::Unknown);
             plan.rows.push(row.remark(error.found));
             return Ok(plan);
         }
@@ -85,7 +85,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
                 source.cluster.close().await;
             }
             Err(error) => {
-                let row = Row::new(&mirror.name, "source", "", Action::Unknown);
+                let row = Row::new(&mirror.name, rows::SOURCE, "", Action::Unknown);
                 plan.rows.push(row.remark(error.found));
             }
         }
@@ -130,7 +130,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
 pub(super) fn wrong_source_row(pair: &Pair<'_>) -> Option<Row> {
     let source_id = pair.source.metadata.cluster_id.as_ref()?;
     let refused = |message: String| {
-        let row = pair.row("source", source_id.to_string(), Action::Refused);
+        let row = pair.row(rows::SOURCE, source_id.to_string(), Action::Refused);
         Some(row.remark(message))
     };
 

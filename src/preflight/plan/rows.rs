@@ -6,6 +6,12 @@ use std::sync::Arc;
 use serde::Serialize;
 use truemirror_terminal::output::{abridged, framed_table, grouped, to_json};
 
+// The values of `Row::what` by which rows are selected.
+pub(super) const SOURCE: &str = "source";
+pub(super) const DESTINATION: &str = "destination";
+pub(super) const TOPIC: &str = "topic";
+pub(super) const EXISTING_TOPIC: &str = "existing topic";
+
 /// The action of `run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -99,6 +105,18 @@ pub struct Row {
 }
 
 impl Row {
+    /// True if the row is about a whole cluster: it does not respond, or is the wrong one.
+    #[doc(hidden)]
+    pub fn is_about_cluster(&self) -> bool {
+        matches!(self.what, SOURCE | DESTINATION)
+    }
+
+    /// True if the row is about this topic itself, and not about one of its configs.
+    #[doc(hidden)]
+    pub fn is_about_topic(&self, topic: &str) -> bool {
+        self.name == topic && matches!(self.what, TOPIC | EXISTING_TOPIC)
+    }
+
     /// A row without values and remark.
     pub(super) fn new(
         mirror: &str,
@@ -258,7 +276,8 @@ struct Details<'r> {
     key: &'r str,
     from: Option<&'r str>,
     to: Option<&'r str>,
-    /// The words of the remark, without the name of the topic or group.
+    /// The words of the remark, without the name of the topic or group. The released [`Row`] can
+    /// get no field for the kind of its remark, so the words stand in for it.
     remark: Vec<&'r str>,
 }
 

@@ -12,7 +12,7 @@ use truemirror_domain::topics::desired::{
     restored_configs,
 };
 
-use super::rows::{Action, Row};
+use super::rows::{Action, Row, TOPIC};
 use crate::survey::Pair;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 
@@ -37,7 +37,7 @@ pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let mirror = pair.mirror.name.as_str();
     if topics.is_empty() {
         let message = "no topic of the source matches mirror.topics.include";
-        return vec![pair.row("topic", "", Action::Leave).remark(message)];
+        return vec![pair.row(TOPIC, "", Action::Leave).remark(message)];
     }
 
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
@@ -54,7 +54,7 @@ fn topic_rows(
     config_exclude: &dyn Fn(&str) -> bool,
 ) -> Vec<Row> {
     let single_row = |action, message: &dyn ToString| {
-        vec![Row::new(mirror, "topic", name, action).remark(message.to_string())]
+        vec![Row::new(mirror, TOPIC, name, action).remark(message.to_string())]
     };
 
     match &topic.plan {
@@ -146,7 +146,7 @@ pub(super) fn created<'c>(
         || "the destination's default".to_owned(),
         |factor| factor.to_string(),
     );
-    let topic = Row::new(mirror, "topic", name, Action::Create);
+    let topic = Row::new(mirror, TOPIC, name, Action::Create);
     let topic = topic.to(format!(
         "{partitions} partitions, replication factor {factor}"
     ));

@@ -4,7 +4,7 @@
 use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;
 
-use super::rows::{Action, Row};
+use super::rows::{Action, Row, TOPIC};
 use crate::survey::Pair;
 
 /// A row for each of these topics.
@@ -31,7 +31,7 @@ pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
 
     let row = |name: &str| {
         let message = format!("mirror.topics does not select this mirrored topic: {message}");
-        pair.row("topic", name, action).remark(message)
+        pair.row(TOPIC, name, action).remark(message)
     };
     topics.keys().map(|name| row(name)).collect()
 }

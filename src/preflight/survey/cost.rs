@@ -107,7 +107,7 @@ fn needs_cleaner(topics: &[TopicStretches]) -> bool {
 
 /// The sum of some stretches.
 #[derive(Clone, Copy, Debug, Default)]
-struct Work {
+struct FillCost {
     /// The time of all fills, one after the other. The hosts of the brokers share it.
     filling: Duration,
     /// The longest fill of one partition.
@@ -122,7 +122,7 @@ struct Work {
     kept_bytes: u64,
 }
 
-impl Work {
+impl FillCost {
     fn add_part(&mut self, part: &Part, way: Way, replicas: u32) {
         let cost = cost(part.stretch, way);
         let time = match (way, part.stretch.kind) {
@@ -183,8 +183,8 @@ impl Setup {
         choose(part.stretch, means)
     }
 
-    fn work(&self, topics: &[TopicStretches], method: Method) -> Work {
-        let mut work = Work::default();
+    fn work(&self, topics: &[TopicStretches], method: Method) -> FillCost {
+        let mut work = FillCost::default();
         for topic in topics {
             for part in &topic.parts {
                 work.add_part(part, self.way(topic, part, method), topic.replicas);
@@ -194,7 +194,7 @@ impl Setup {
     }
 
     /// Takeovers follow each other, while fills run on all hosts at once.
-    fn time(&self, work: Work) -> Duration {
+    fn time(&self, work: FillCost) -> Duration {
         let for_jumps = work.jumps.div_ceil(number(TAKEOVER_PARTITIONS));
         let takeovers = for_jumps.saturating_add(work.served.div_ceil(self.served_in_takeover));
         let led = LED_PARTITION_TIME.saturating_mul(work.jumps.saturating_add(work.served));
@@ -382,7 +382,7 @@ impl Setup {
     }
 }
 
-fn disk(work: Work, replicas: &str) -> String {
+fn disk(work: FillCost, replicas: &str) -> String {
     let peak = DecimalBytes(work.disk_bytes);
     let kept = DecimalBytes(work.kept_bytes);
     match (work.disk_bytes, work.kept_bytes) {

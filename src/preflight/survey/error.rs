@@ -57,9 +57,19 @@ pub(crate) struct Remedy {
     pub(crate) text: String,
     /// Who gets a right, if the text has a command that grants one.
     pub(crate) grantee: Option<Grantee>,
+    /// The finding names the remedy, and `text` only points to it.
+    pub(crate) is_in_finding: bool,
 }
 
 impl Remedy {
+    /// The remedy of a row whose finding already names it.
+    pub(crate) fn in_finding() -> Self {
+        Self {
+            is_in_finding: true,
+            ..Self::from("follow the text under found")
+        }
+    }
+
     /// The command that grants operations. See [`Tools::grant`].
     pub(crate) fn grant(tools: &Tools, operations: &[&str], resources: &[&str]) -> Self {
         Self::with_grant(tools, tools.grant(operations, resources))
@@ -70,6 +80,7 @@ impl Remedy {
         Self {
             text,
             grantee: tools.grantee(),
+            is_in_finding: false,
         }
     }
 
@@ -83,6 +94,7 @@ impl<T: Into<String>> From<T> for Remedy {
         Self {
             text: text.into(),
             grantee: None,
+            is_in_finding: false,
         }
     }
 }

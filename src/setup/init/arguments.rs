@@ -59,7 +59,7 @@ pub struct InitArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Servers {
     pub addresses: Vec<Address>,
-    /// The protocols in front of addresses.
+    /// The protocols that were typed in front of addresses. An address without one has no entry.
     pub schemes: Vec<&'static str>,
 }
 
@@ -95,8 +95,10 @@ fn key_and_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Reads the value of `--pair`.
 pub(super) fn cluster_names(text: &str) -> Result<BySide<String>, String> {
-    match *text.split(',').map(str::trim).collect::<Vec<_>>() {
+    let names: Vec<&str> = text.split(',').map(str::trim).collect();
+    match *names {
         [from, to] if from != to && is_topic_name(from) && is_topic_name(to) => Ok(BySide {
             source: from.to_owned(),
             destination: to.to_owned(),

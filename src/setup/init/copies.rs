@@ -113,13 +113,9 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
     let mut others = Vec::new();
 
     // A cluster that did not answer has the only row.
-    let silent = rows
-        .iter()
-        .find(|row| ["source", "destination"].contains(&row.what));
+    let silent = rows.iter().find(|row| row.is_about_cluster());
     for &topic in topics {
-        let mut rows_of_topic = rows
-            .iter()
-            .filter(|row| row.name == topic && ["topic", "existing topic"].contains(&row.what));
+        let mut rows_of_topic = rows.iter().filter(|row| row.is_about_topic(topic));
         match rows_of_topic.next().or(silent) {
             Some(row) if row.action == Action::Refused => {
                 others.push(format!("{topic} cannot be continued: {}", row.remark))

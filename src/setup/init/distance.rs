@@ -13,14 +13,14 @@ pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitE
     let Ok(source) = connect(Endpoint::source(config, mirror)).await else {
         return Ok(());
     };
-    let need = measure(config, mirror, &source).await;
+    let shortage = measure(config, mirror, &source).await;
     source.cluster.close().await;
 
-    let Some(need) = need else {
+    let Some(shortage) = shortage else {
         return Ok(());
     };
     print(&format!(
         "distant source of mirror {}:\n  {}\n  {}\n",
-        mirror.name, need.found, need.remedy
+        mirror.name, shortage.found, shortage.remedy
     ))
 }

@@ -242,7 +242,9 @@ fn add_login(
     };
     let mut keys = login.keys.clone();
     let mut unread = Vec::new();
-    for (key, secret) in login.secrets.iter().filter(|(key, _)| !is_given(key)) {
+    for reference in login.secrets.iter().filter(|secret| !is_given(secret.key)) {
+        let key = &reference.key;
+        let secret = &reference.description;
         let file_name = format!(
             "{}.{}",
             alias.replace('/', "_"),

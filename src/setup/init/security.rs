@@ -263,7 +263,8 @@ fn last_error(error: &ConnectError) -> &ConnectError {
     }
 }
 
-/// The safest mechanism with a password among those that a broker offers.
+/// The safest mechanism with a password among those that a broker offers. The released
+/// [`LoginError`] has their names only as one text.
 fn safest_mechanism(offered: &str) -> Option<&'static str> {
     let names: Vec<&str> = offered.split([',', ' ']).collect();
     MECHANISMS.into_iter().find(|name| names.contains(name))

@@ -8,7 +8,7 @@ use truemirror_domain::failback::snapshot::{
     self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
 };
 use truemirror_domain::shard::{Command, FenceChange, StopOptions, TopicChange};
-use truemirror_domain::state_topic::commands::{Cause, Commands};
+use truemirror_domain::state_topic::commands::{Commands, PromotionCause};
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{has_ended, is_gone};
@@ -215,7 +215,7 @@ impl World {
             Event::Forget => self.forget(site_index),
             Event::FollowClients => self.follow_clients(site_index),
             Event::AcceptCluster => self.accept_cluster(site_index),
-            Event::Failover => self.move_clients(site_index, Cause::Failover),
+            Event::Failover => self.move_clients(site_index, PromotionCause::Failover),
             Event::Switch => self.switch(site_index),
             Event::Write => self.write(site_index),
             Event::StrayWrite => self.write_stray(site_index),
@@ -278,7 +278,7 @@ impl World {
     }
 
     /// A command does not list the source.
-    fn command(&mut self, site_index: usize, cause: Cause) -> Command {
+    fn command(&mut self, site_index: usize, cause: PromotionCause) -> Command {
         let mut snapshot = self.snapshot(site_index);
         for facts in snapshot.topics.values_mut() {
             facts.source.log = snapshot::Log::Unknown;
@@ -288,7 +288,7 @@ impl World {
         Command {
             cause,
             now_ms: self.now_ms,
-            is_for_all: cause != Cause::Release,
+            is_for_all: cause != PromotionCause::Release,
             snapshot,
         }
     }
@@ -531,7 +531,7 @@ impl World {
             self.sites[site_index].has_lost_configs
                 && self.topic_plan(site_index).act == Act::Release,
         )?;
-        let command = self.command(site_index, Cause::Release);
+        let command = self.command(site_index, PromotionCause::Release);
         let stored = &mut self.sites[site_index].stored;
         stored.decide(|draft| draft.release_topics(&MIRROR, vec![Arc::clone(&TOPIC)], &command));
         DONE
@@ -588,7 +588,7 @@ impl World {
         DONE
     }
 
-    fn move_clients(&mut self, site_index: usize, cause: Cause) -> Applied {
+    fn move_clients(&mut self, site_index: usize, cause: PromotionCause) -> Applied {
         require(self.sites[site_index].log.is_some())?;
         spend(&mut self.budget.commands)?;
 
@@ -636,7 +636,7 @@ impl World {
         })?;
 
         // The cause changes only the words, and one cause halves the states.
-        self.move_clients(site_index, Cause::Failover)
+        self.move_clients(site_index, PromotionCause::Failover)
     }
 
     fn write(&mut self, site_index: usize) -> Applied {

@@ -18,7 +18,9 @@ use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::admin::{Refusal, describe_some_configs, passes, topic_configs};
+use truemirror_kafka::admin::{
+    Refusal, describe_some_configs, is_retriable_admin_error, topic_configs,
+};
 use truemirror_kafka::cluster::{Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
 
@@ -246,7 +248,7 @@ impl FillConfigs {
 
     /// Logs the first lasting refusal of a topic.
     fn log_refusal(&mut self, topic: &Arc<str>, refused: &str, refusal: &Refusal) {
-        if !passes(refusal.code) && self.logged.insert(Arc::clone(topic)) {
+        if !is_retriable_admin_error(refusal.code) && self.logged.insert(Arc::clone(topic)) {
             warn!(
                 mirror = %self.context.mirror, %topic, refused, reason = %refusal,
                 "the destination refuses a topic config of a bulk fill, so partitions of the topic \

@@ -37,8 +37,8 @@ use truemirror_domain::topics::desired::{
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
-    ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective, passes,
-    topic_configs,
+    ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective,
+    is_retriable_admin_error, topic_configs,
 };
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -631,7 +631,7 @@ impl ConfigCopy {
 fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let side = tools.side();
     let remedy = match refusal.code {
-        code if passes(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
+        code if is_retriable_admin_error(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             debug!(%side, topic, operation, %refusal, "topic configs wait for the next round");
             return None;
         }

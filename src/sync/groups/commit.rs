@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use truemirror_domain::groups::GroupKind;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{commit_at, refuses_for_members};
 use truemirror_wire::error_code::ErrorCode;
@@ -29,12 +30,16 @@ pub(super) async fn commit(
         })
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
-        let is_share = shares.contains(&group);
+        let kind = if shares.contains(&group) {
+            GroupKind::Share
+        } else {
+            GroupKind::Consumer
+        };
         let responses = commit_at(
             &context.destination,
             broker,
             &group,
-            is_share,
+            kind,
             &offsets,
             context.request_timeout,
         )

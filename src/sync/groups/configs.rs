@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::{ConfigChange, Values};
-use truemirror_kafka::admin::{Refusal, passes};
+use truemirror_kafka::admin::{Refusal, is_retriable_admin_error};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::configs::{
@@ -316,7 +316,7 @@ impl GroupConfigCopy {
                 let remedy = tools.remedy(&[operation], &["--group", group]);
                 RoundError::Failed(format!("{message}; {remedy}"))
             }
-            code if passes(code) => RoundError::Passing(message),
+            code if is_retriable_admin_error(code) => RoundError::Passing(message),
             _ => RoundError::Failed(message),
         });
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
+use truemirror_domain::groups::GroupKind;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, all_commits, commits_key,
     inherited_topics, own_commits,
@@ -18,7 +19,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::{in_prose, quoted};
 use truemirror_kafka::consumer_groups::offsets::{
-    Committed, GroupCallError, commit_at, passes, refuses_for_members,
+    Committed, GroupCallError, commit_at, is_retriable_group_error, refuses_for_members,
 };
 use truemirror_wire::error_code::ErrorCode;
 
@@ -31,7 +32,7 @@ use crate::jobs::context::MirrorContext;
 /// A group at the destination.
 struct Group {
     coordinator: BrokerId,
-    is_share: bool,
+    kind: GroupKind,
     offsets: Offsets,
 }
 
@@ -134,7 +135,11 @@ async fn read_groups(
                 Ok(offsets) => {
                     let group = Group {
                         coordinator: broker,
-                        is_share: response.shares.contains(&name),
+                        kind: if response.shares.contains(&name) {
+                            GroupKind::Share
+                        } else {
+                            GroupKind::Consumer
+                        },
                         offsets,
                     };
                     by_name.insert(name, group);
@@ -176,7 +181,7 @@ fn inherit(
                     let mut own = OwnCommits::inherited(offsets, ends);
                     // A share group also remembers acknowledged records behind its start offset. It
                     // forgets them when the offset is set.
-                    if group.is_share {
+                    if group.kind == GroupKind::Share {
                         own.limits.clone_from(ends);
                     }
                     own
@@ -201,7 +206,7 @@ fn rewinding_commits(group: &Group, topic: &Arc<str>, limits: &OffsetsByPartitio
             offset: current.min(*limit),
             metadata: "".into(),
         };
-        (current > *limit || group.is_share).then_some((name, commit))
+        (current > *limit || group.kind == GroupKind::Share).then_some((name, commit))
     });
     commits.collect()
 }
@@ -228,7 +233,7 @@ async fn move_back(
             &context.destination,
             group.coordinator,
             &rewind.group,
-            group.is_share,
+            group.kind,
             &commits,
             limit,
         )
@@ -288,7 +293,7 @@ fn is_settled(
             in_prose(group)
         );
         let record = context.states.model().topic(mirror, topic);
-        if !passes(code) && record.as_ref().is_some_and(is_given_back) {
+        if !is_retriable_group_error(code) && record.as_ref().is_some_and(is_given_back) {
             warn!(
                 %mirror, %code,
                 "{what}. The topic is stopped, so truemirror does not retry: reset the group with \

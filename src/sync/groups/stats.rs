@@ -8,7 +8,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::{GroupCallError, passes};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, is_retriable_group_error};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{DestinationGroup, Offsets};
@@ -61,7 +61,7 @@ impl RoundStats {
         };
         self.note(Failure {
             message: format!("{what}: {code}{remedy}"),
-            is_retriable: passes(code),
+            is_retriable: is_retriable_group_error(code),
         });
     }
 
@@ -122,7 +122,7 @@ impl RoundStats {
         if let GroupCallError::Refused { api, code } = error {
             return self.note(Failure {
                 message: format!("{what}: {api}: {code}"),
-                is_retriable: passes(*code),
+                is_retriable: is_retriable_group_error(*code),
             });
         }
         self.without_response(what, error);

@@ -67,7 +67,7 @@ pub(super) enum ListingError {
 }
 
 /// A step for one topic.
-pub(super) enum Work {
+pub(super) enum TopicWork {
     /// Creates or widens the copy, so that it has the source's number of `partitions`.
     Prepare { partitions: i32, step: TopicAction },
     /// Sets the configs under which the copy takes the source's records unchanged.
@@ -78,7 +78,7 @@ pub(super) enum Work {
     Recreate,
 }
 
-/// The result of each kind of [`Work`].
+/// The result of each kind of [`TopicWork`].
 pub(super) enum StepResult {
     Prepared {
         partitions: i32,
@@ -101,7 +101,7 @@ pub(super) enum Effect {
     /// Begin the next round soon.
     Retry,
     /// Queue a step for this topic.
-    Queue(Arc<str>, Work),
+    Queue(Arc<str>, TopicWork),
     /// Run this future at once.
     Run(BoxFuture<'static, Event>),
 }

@@ -68,7 +68,7 @@ use self::additions::Additions;
 use self::context::Context;
 use self::describe::count;
 use self::endings::Endings;
-use self::events::{Effect, Effects, Event, Listing, StepResult, Work};
+use self::events::{Effect, Effects, Event, Listing, StepResult, TopicWork};
 use self::failed_over::FailedOver;
 use self::schedule::{Publication, RETRIES, Timers, source_timeout};
 use self::selection::Selection;
@@ -325,7 +325,7 @@ impl TopicReconciler {
 
             let entry = self.topics.get(&name).map(Topic::entry);
             let history = match (&work, entry) {
-                (Work::Recreate, Some(entry)) => self.source_states.history(
+                (TopicWork::Recreate, Some(entry)) => self.source_states.history(
                     context,
                     &name,
                     steps::ids_of(entry),
@@ -340,7 +340,7 @@ impl TopicReconciler {
         let restores = self.steps.pop_restores();
         for name in &restores {
             if let Some(topic) = self.topics.get_mut(name) {
-                topic.step_started(context, &Work::Restore);
+                topic.step_started(context, &TopicWork::Restore);
             }
         }
         self.running

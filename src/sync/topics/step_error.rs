@@ -6,7 +6,7 @@ use std::sync::Arc;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Reason;
-use truemirror_kafka::admin::{AdminError, Refusal, passes};
+use truemirror_kafka::admin::{AdminError, Refusal, is_retriable_admin_error};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::connect::ConnectError;
@@ -131,7 +131,9 @@ pub(super) fn refused(
 
     let side = tools.side();
     let remedy = match code {
-        code if passes(code) => return StepError::Waiting(chain(&error).to_string()),
+        code if is_retriable_admin_error(code) => {
+            return StepError::Waiting(chain(&error).to_string());
+        }
         // A quota is no fault: the connection waits as long as the broker has told it to.
         ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             return StepError::Waiting(format!(

@@ -15,7 +15,7 @@ use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::create::prepare;
-use super::events::{Event, StepResult, Work};
+use super::events::{Event, StepResult, TopicWork};
 use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
@@ -34,7 +34,7 @@ const RESTORED_TOGETHER: usize = 2_500;
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
 pub(super) struct StepQueue {
-    waiting: VecDeque<(Arc<str>, Work)>,
+    waiting: VecDeque<(Arc<str>, TopicWork)>,
     running: usize,
     /// A topic is copied right after its hold, so holds do not wait until all other topics are
     /// created.
@@ -46,10 +46,10 @@ pub(super) struct StepQueue {
 }
 
 impl StepQueue {
-    pub(super) fn push(&mut self, topic: Arc<str>, work: Work) {
+    pub(super) fn push(&mut self, topic: Arc<str>, work: TopicWork) {
         match work {
-            Work::Restore => self.restores.push_back(topic),
-            Work::Hold => self.holds.push_back(topic),
+            TopicWork::Restore => self.restores.push_back(topic),
+            TopicWork::Hold => self.holds.push_back(topic),
             work => self.waiting.push_back((topic, work)),
         }
     }
@@ -60,14 +60,14 @@ impl StepQueue {
     }
 
     /// The next step, if it may start now.
-    pub(super) fn pop(&mut self) -> Option<(Arc<str>, Work)> {
+    pub(super) fn pop(&mut self) -> Option<(Arc<str>, TopicWork)> {
         if let Some(topic) = self.holds.pop_front_if(|_| self.holding < AT_ONCE) {
             self.holding = self.holding.saturating_add(1);
-            return Some((topic, Work::Hold));
+            return Some((topic, TopicWork::Hold));
         }
 
         let next = self.waiting.pop_front_if(|(_, work)| match work {
-            Work::Recreate => self.running < RECREATED_AT_ONCE,
+            TopicWork::Recreate => self.running < RECREATED_AT_ONCE,
             _ => self.running < AT_ONCE,
         })?;
         self.running = self.running.saturating_add(1);
@@ -100,7 +100,15 @@ pub(super) fn start_restores(
     context: &Arc<Context>,
     topics: Vec<Arc<str>>,
 ) -> Vec<BoxFuture<'static, Event>> {
-    let step = |topic| start(Arc::clone(context), topic, Work::Restore, None, Vec::new());
+    let step = |topic| {
+        start(
+            Arc::clone(context),
+            topic,
+            TopicWork::Restore,
+            None,
+            Vec::new(),
+        )
+    };
     if topics.len() < 2 {
         return topics.into_iter().map(step).collect();
     }
@@ -140,7 +148,7 @@ pub(super) fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
 pub(super) fn start(
     context: Arc<Context>,
     topic: Arc<str>,
-    work: Work,
+    work: TopicWork,
     entry: Option<&TopicEntry>,
     history: Vec<CommonRecords>,
 ) -> BoxFuture<'static, Event> {
@@ -151,17 +159,17 @@ pub(super) fn start(
 
     Box::pin(async move {
         let result = match work {
-            Work::Prepare { partitions, step } => {
+            TopicWork::Prepare { partitions, step } => {
                 let result =
                     prepare(&context, &topic, partitions, step, ids.source, was_refused).await;
                 StepResult::Prepared { partitions, result }
             }
-            Work::Hold => {
+            TopicWork::Hold => {
                 let result = hold_or_wait(&context, &topic, ids, known_partitions, is_wanted);
                 StepResult::Held(Box::pin(result).await)
             }
-            Work::Restore => StepResult::Restored(restore(&context, &topic).await),
-            Work::Recreate => {
+            TopicWork::Restore => StepResult::Restored(restore(&context, &topic).await),
+            TopicWork::Recreate => {
                 let result = recreate(&context, &topic, ids.source, history);
                 StepResult::Recreated(Box::pin(result).await)
             }

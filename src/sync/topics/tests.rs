@@ -227,7 +227,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 
 #[test]
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
-    let create = || Work::Prepare {
+    let create = || TopicWork::Prepare {
         partitions: 1,
         step: truemirror_domain::topics::desired::TopicAction::Create,
     };
@@ -237,10 +237,10 @@ fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     }
     assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
     for number in 0..101 {
-        steps.push(format!("created-{number}").into(), Work::Hold);
+        steps.push(format!("created-{number}").into(), TopicWork::Hold);
     }
     assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
     steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
-    assert!(matches!(steps.pop(), Some((_, Work::Hold))));
+    assert!(matches!(steps.pop(), Some((_, TopicWork::Hold))));
     assert!(steps.pop().is_none());
 }

@@ -13,7 +13,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::offsets::transactions::{
-    Listing as TransactionListing, TransactionsError, awaited, listing, pending_markers,
+    Listing as TransactionListing, TransactionsError, describe_wait, listing, pending_markers,
     undecided_records,
 };
 use truemirror_kafka::records::log::Log;
@@ -60,7 +60,7 @@ pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<()
     let pending = pending_markers(cluster, subject.settings.request_timeout).await;
     let pending = pending.map_err(|cause| unknown_transactions(subject, &cause))?;
     match judge(subject.name, &pending, &[]) {
-        Transactions::Open(marker) => Err(StepError::Waiting(awaited(cluster, &marker))),
+        Transactions::Open(marker) => Err(StepError::Waiting(describe_wait(cluster, &marker))),
         Transactions::Ended | Transactions::Unlisted(_) => Ok(()),
     }
 }
@@ -128,7 +128,7 @@ async fn find_obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepE
 
     Ok(match judge(subject.name, &pending, &undecided) {
         Transactions::Ended => None,
-        Transactions::Open(marker) => Some(StepError::Waiting(awaited(cluster, &marker))),
+        Transactions::Open(marker) => Some(StepError::Waiting(describe_wait(cluster, &marker))),
         Transactions::Unlisted(unlisted_records) => unlisted_records.first().map(|first| {
             StepError::refusal(describe_unlisted(
                 &cluster.tools(),

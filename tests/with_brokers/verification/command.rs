@@ -8,6 +8,7 @@ use serde_json::Value;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::read_error::ReadError;
 use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
@@ -514,11 +515,11 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     let mut log = Log::new(&cluster, &tp, id);
     log.options.fetch_bytes = options.fetch_bytes.min(1 << 20);
     let tail_of = async |range| {
-        let read = tail(&log, range, usize::MAX, true);
+        let read = tail(&log, range, usize::MAX, IsolationLevel::ReadCommitted);
         read.await.unwrap()
     };
 
-    let enough = tail(&log, 0..1_500, 100, true);
+    let enough = tail(&log, 0..1_500, 100, IsolationLevel::ReadCommitted);
     let enough = enough.await.unwrap();
     assert_eq!(enough.from, 1_400);
     assert_eq!(offsets(&enough.batches), (1_400..1_500).collect::<Vec<_>>());

@@ -9,7 +9,7 @@ use super::WaitCause::{
 use super::*;
 use crate::failback::direction::topic_after_command;
 use crate::failback::snapshot::Site;
-use crate::state_topic::commands::Cause;
+use crate::state_topic::commands::PromotionCause;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
 
@@ -53,7 +53,7 @@ fn stopped_there(turn: i32) -> TopicValue {
 fn command(turn: i32, time_ms: i64, seen_ms: Option<i64>) -> Commands {
     let own = Promotion {
         time_ms,
-        cause: Cause::Failover,
+        cause: PromotionCause::Failover,
         later_turn: None,
     };
     Commands {
@@ -205,7 +205,10 @@ fn the_history_orders_stops_from_before_the_pair() {
         (stopped_here(0), stopped_there(2), (3, 2), Direction::Open),
     ] {
         let mut here = facts(Some(ours), Some(theirs));
-        (here.destination.round, here.source.round) = rounds;
+        (
+            here.destination.turn_in_history,
+            here.source.turn_in_history,
+        ) = rounds;
         let there = TopicFacts {
             source: here.destination.clone(),
             destination: here.source.clone(),
@@ -240,7 +243,12 @@ fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
 
     let fail_over = |link, topic: &TopicFacts| {
         let mut after = topic.clone();
-        after.destination.commands = Some(topic_after_command(link, topic, Cause::Failover, 30));
+        after.destination.commands = Some(topic_after_command(
+            link,
+            topic,
+            PromotionCause::Failover,
+            30,
+        ));
         after
     };
     let knowing = plan_topic(Link::Mutual, fail_over(Link::Mutual, &topic));
@@ -259,7 +267,7 @@ fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
 fn a_command_after_the_restore_of_an_old_disk_is_a_conflict() {
     let mut topic = facts(Some(copying(2)), Some(stopped_there(3)));
     topic.source.commands = Some(command(3, 20, Some(10)));
-    let commands = topic_after_command(Link::Unreadable, &topic, Cause::Failover, 30);
+    let commands = topic_after_command(Link::Unreadable, &topic, PromotionCause::Failover, 30);
 
     topic.destination.record = Some(stopped_here(2));
     topic.destination.commands = Some(commands);
@@ -292,7 +300,7 @@ fn a_turn_that_ended_before_its_hold_does_not_outlive_its_topic() {
 
     // The stop does not wait for a listing.
     topic.destination.log = Log::Unknown;
-    let stop = topic_after_command(Link::Mutual, &topic, Cause::Failover, 5);
+    let stop = topic_after_command(Link::Mutual, &topic, PromotionCause::Failover, 5);
     topic.destination.commands = Some(stop);
     topic.destination.record = Some(TopicValue {
         desired: DesiredState::Stopped,
@@ -352,7 +360,7 @@ fn a_command_outlasts_the_record_of_an_earlier_topic() {
     let mut topic = facts(Some(old_turn), None);
     assert!(topic.destination.has_unrecorded_topic());
 
-    let failover = topic_after_command(Link::Unreadable, &topic, Cause::Failover, 9);
+    let failover = topic_after_command(Link::Unreadable, &topic, PromotionCause::Failover, 9);
     topic.destination.commands = Some(failover);
     topic.source.record = Some(stopped_there(2));
     topic.source.commands = Some(command(2, 5, None));

@@ -32,12 +32,12 @@ const COMMAND_TOKEN_REUSE: Duration = Duration::from_secs(2);
 
 /// Gets tokens and keeps them for a while.
 pub(super) struct TokenSource {
-    origin: Origin,
+    origin: TokenSupplier,
     timeout: Duration,
     kept: tokio::sync::Mutex<Kept>,
 }
 
-enum Origin {
+enum TokenSupplier {
     Endpoint(Box<Endpoint>),
     Command(Vec<String>),
     Cloud(Box<Cloud>),
@@ -79,7 +79,7 @@ impl TokenSource {
             http: HttpClient::new(client.ca_file.clone(), whose, timeout),
         };
         Self {
-            origin: Origin::Endpoint(Box::new(endpoint)),
+            origin: TokenSupplier::Endpoint(Box::new(endpoint)),
             timeout,
             kept: tokio::sync::Mutex::default(),
         }
@@ -88,7 +88,7 @@ impl TokenSource {
     /// Gets tokens from a command. `timeout` is the time limit for one token.
     pub(super) fn command(command: &[String], timeout: Duration) -> Self {
         Self {
-            origin: Origin::Command(command.to_vec()),
+            origin: TokenSupplier::Command(command.to_vec()),
             timeout,
             kept: tokio::sync::Mutex::default(),
         }
@@ -97,7 +97,7 @@ impl TokenSource {
     /// Makes tokens with the credentials of a cloud. `timeout` is the time limit for one token.
     pub(super) fn cloud(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
         Self {
-            origin: Origin::Cloud(Box::new(Cloud::new(provider, whose, timeout))),
+            origin: TokenSupplier::Cloud(Box::new(Cloud::new(provider, whose, timeout))),
             timeout,
             kept: tokio::sync::Mutex::default(),
         }
@@ -115,8 +115,8 @@ impl TokenSource {
         }
 
         let secret = match &self.origin {
-            Origin::Endpoint(endpoint) => endpoint.client_secret().await?,
-            Origin::Command(_) | Origin::Cloud(_) => String::new().into(),
+            TokenSupplier::Endpoint(endpoint) => endpoint.client_secret().await?,
+            TokenSupplier::Command(_) | TokenSupplier::Cloud(_) => String::new().into(),
         };
 
         let mut refused_before = 0;
@@ -179,12 +179,12 @@ impl TokenSource {
     ) -> Result<(Secret, Instant), TokenError> {
         let timeout_message = || format!("nothing within {:?}", self.timeout);
         let (token, lifetime) = match &self.origin {
-            Origin::Endpoint(endpoint) => Box::pin(endpoint.obtain(secret)).await?,
-            Origin::Cloud(cloud) => {
+            TokenSupplier::Endpoint(endpoint) => Box::pin(endpoint.obtain(secret)).await?,
+            TokenSupplier::Cloud(cloud) => {
                 let made = timeout(self.timeout, Box::pin(cloud.token(broker, wall_clock()))).await;
                 made.map_err(|_| TokenError::Cloud(timeout_message()).at("the cloud"))??
             }
-            Origin::Command(command) => {
+            TokenSupplier::Command(command) => {
                 let printed = timeout(self.timeout, token_command::run(command)).await;
                 let token = printed.unwrap_or_else(|_| Err(timeout_message()));
                 let token = token.map_err(|words| TokenError::Command {

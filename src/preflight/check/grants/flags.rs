@@ -15,7 +15,7 @@ pub struct GrantFlags {
     pub only_grants: bool,
     /// Also grant the rights for drills, for the way back after a failover, or for a switch
     #[arg(long = "for", value_name = "WORK", value_delimiter = ',')]
-    work: Vec<Work>,
+    work: Vec<GrantPurpose>,
     /// Print only the commands for this side: source, destination, or a name
     #[arg(long, value_name = "SIDE", requires = "only_grants")]
     side: Option<String>,
@@ -34,7 +34,7 @@ pub struct GrantFlags {
 
 /// The values of `--for`. [`Extras`] explains them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Work {
+enum GrantPurpose {
     Drill,
     Failback,
     Switch,
@@ -70,9 +70,9 @@ impl GrantOptions {
     pub fn new(flags: &GrantFlags, other_site: Option<&Config>) -> Self {
         let is_for = |work| other_site.is_some() || flags.work.contains(&work);
         let extras = Extras {
-            drill: is_for(Work::Drill),
-            failback: is_for(Work::Failback),
-            switch: is_for(Work::Switch),
+            drill: is_for(GrantPurpose::Drill),
+            failback: is_for(GrantPurpose::Failback),
+            switch: is_for(GrantPurpose::Switch),
             back_takes_over: other_site.is_some_and(|site| site.destination.takeover.is_some()),
         };
         let is_named = |side: &Side| flags.side == Some(side.to_string());

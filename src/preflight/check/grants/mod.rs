@@ -64,7 +64,7 @@ impl Script {
                 security: &takeover.security,
                 ..account.endpoint
             };
-            let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.0], &["--cluster"]);
+            let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.name], &["--cluster"]);
             let command = grant(named(None).with_login(controllers.secured()));
             // The script already grants this right to our principal at the brokers.
             if command != grant(named(None)) {

@@ -77,7 +77,7 @@ async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
         let fences = acls::describe_acls_like(&connection, &like, true, connected.timeout).await;
         for fence in fences.unwrap_or_default() {
             if let Some(bits) = rights.get_mut(&fence.resource_name) {
-                *bits |= 1_i32 << WRITE.1;
+                *bits |= 1_i32 << WRITE.code;
             }
         }
     }

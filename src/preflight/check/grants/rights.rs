@@ -44,8 +44,8 @@ impl Rights {
         // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
         let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();
         for scope in scopes.iter().filter(is_possible) {
-            for (_, code) in operations {
-                *self.0.entry((kind, scope.clone())).or_default() |= 1_u32 << *code;
+            for operation in operations {
+                *self.0.entry((kind, scope.clone())).or_default() |= 1_u32 << operation.code;
             }
         }
     }
@@ -102,7 +102,10 @@ impl Rights {
                 resources.extend(PREFIXED);
             }
             let Reverse(bits) = command.operation_bits;
-            let names: Vec<&str> = operations(bits).iter().map(|(name, _)| *name).collect();
+            let names: Vec<&str> = operations(bits)
+                .iter()
+                .map(|operation| operation.name)
+                .collect();
             commands.push(tools.grant(&names, &resources));
         }
         commands
@@ -118,6 +121,6 @@ struct Command {
 }
 
 fn operations(bits: u32) -> Vec<Operation> {
-    let is_set = |(_, code): &Operation| (bits >> code) & 1 == 1;
+    let is_set = |operation: &Operation| (bits >> operation.code) & 1 == 1;
     ORDER.into_iter().filter(is_set).collect()
 }

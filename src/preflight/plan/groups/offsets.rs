@@ -52,7 +52,7 @@ struct Commits {
 
 impl Commits {
     /// True if `run` may lower this commit.
-    fn is_ours(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+    fn may_lower(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_commits(&self.records, &name.topic, group);
         self.inherited.contains_key(&name.topic)
             || own.is_some_and(|own| own.has(name.partition, offset))
@@ -99,15 +99,19 @@ pub(super) async fn rows(
     }
 
     let is_needed = |group: &str| any_goes_back || groups.contains_key(group);
-    let here = match at_destination(pair.destination, is_needed).await {
-        Ok(here) => here,
+    let response = at_destination(pair.destination, is_needed).await;
+    let AtDestination {
+        groups: mut destination_groups,
+        knows_shares,
+    } = match response {
+        Ok(response) => response,
         Err(message) => {
             rows.push(pair.note(WHAT, Action::Unknown, message));
             return rows;
         }
     };
 
-    if !here.knows_shares {
+    if !knows_shares {
         for group in shares {
             if groups.remove(&group).is_some() {
                 let message = "the destination does not support share groups";
@@ -116,15 +120,18 @@ pub(super) async fn rows(
         }
     }
 
-    let mut here = here.groups;
-    for offsets in here.values_mut().flat_map(|here| &mut here.offsets) {
+    for offsets in destination_groups
+        .values_mut()
+        .flat_map(|group| &mut group.offsets)
+    {
         offsets.retain(|name, _| !deleted.contains(&name.topic));
     }
 
-    let copies = existing_copies(pair, &groups, &here, &inherited, deleted);
+    let copies = existing_copies(pair, &groups, &destination_groups, &inherited, deleted);
     let destination = pair.destination;
-    let (logs, silent) = logs(&destination.cluster, copies.clone(), destination.timeout).await;
-    for (leader, error) in silent {
+    let (logs, silent_leaders) =
+        logs(&destination.cluster, copies.clone(), destination.timeout).await;
+    for (leader, error) in silent_leaders {
         let message = format!(
             "ends of logs at destination broker {leader}: {}",
             chain(&error)
@@ -137,8 +144,10 @@ pub(super) async fn rows(
         offsets.retain(|name, _| logs.contains_key(name) || copies.binary_search(name).is_err());
     }
     // A group that only the destination has may still have to go back.
-    for (group, _) in here.iter().filter(|(_, here)| here.offsets.is_ok()) {
-        groups.entry(Arc::clone(group)).or_default();
+    for (name, group) in &destination_groups {
+        if group.offsets.is_ok() {
+            groups.entry(Arc::clone(name)).or_default();
+        }
     }
 
     let commits = Commits {
@@ -147,7 +156,8 @@ pub(super) async fn rows(
         logs,
     };
     rows.extend(groups.iter().filter_map(|(group, offsets)| {
-        group_row(&pair.mirror.name, group, offsets, here.get(group), &commits)
+        let destination = destination_groups.get(group);
+        group_row(&pair.mirror.name, group, offsets, destination, &commits)
     }));
     rows
 }
@@ -274,54 +284,54 @@ async fn of_broker(
     let active: BTreeSet<&str> = active.map(|group| group.group_id.as_str()).collect();
 
     let response = read_groups(&connection, is_needed, connected.timeout).await?;
-    let here = response.offsets.into_iter().map(|(group, offsets)| {
-        let has_members = active.contains(&*group);
-        let here = DestinationGroup {
+    let groups = response.offsets.into_iter().map(|(name, offsets)| {
+        let has_members = active.contains(&*name);
+        let group = DestinationGroup {
             has_members,
             offsets,
         };
-        (group, here)
+        (name, group)
     });
     Ok(AtDestination {
-        groups: here.collect(),
+        groups: groups.collect(),
         knows_shares: knows_share_groups(&connection),
     })
 }
 
-/// The row of one group; `None` if the destination has all its offsets. A missing copy counts as
-/// complete.
+/// The row of one group; `None` if the destination has all its offsets. A copy that does not
+/// exist yet counts as if it had all records.
 fn group_row(
     mirror: &str,
     group: &Arc<str>,
     source: &Offsets,
-    here: Option<&DestinationGroup>,
+    destination: Option<&DestinationGroup>,
     commits: &Commits,
 ) -> Option<Row> {
     let row = |action| Row::new(mirror, WHAT, &**group, action);
-    let none = Offsets::new();
-    let offsets = match here.map(|here| &here.offsets) {
+    let no_offsets = Offsets::new();
+    let offsets = match destination.map(|group| &group.offsets) {
         Some(Ok(offsets)) => offsets,
         Some(Err(code)) => {
             return Some(row(Action::Unknown).remark(format!("at the destination: {code}")));
         }
-        None => &none,
+        None => &no_offsets,
     };
 
-    let back = offsets
+    let going_back = offsets
         .iter()
         .filter(|(name, commit)| commits.goes_back(group, name, commit.offset));
-    let back: BTreeSet<&TopicPartition> = back.map(|(name, _)| name).collect();
+    let going_back: BTreeSet<&TopicPartition> = going_back.map(|(name, _)| name).collect();
 
-    let mut committed = back.len();
+    let mut committed = going_back.len();
     let mut limited = 0_usize;
     let mut ahead = 0_usize;
-    for (name, at_source) in source.iter().filter(|(name, _)| !back.contains(name)) {
+    for (name, at_source) in source.iter().filter(|(name, _)| !going_back.contains(name)) {
         let copy = commits.logs.get(name).cloned();
         let log = copy.unwrap_or(at_source.offset..=at_source.offset);
         let present = offsets.get(name);
         let present_offset = present.map(|present| present.offset);
         let own_offset =
-            present_offset.filter(|present_offset| commits.is_ours(group, name, *present_offset));
+            present_offset.filter(|present_offset| commits.may_lower(group, name, *present_offset));
         match offset_verdict(at_source.offset, present_offset, own_offset, &log) {
             OffsetVerdict::Commit { exact, .. } => {
                 committed += 1;
@@ -337,10 +347,10 @@ fn group_row(
     }
 
     let mut remarks = Vec::new();
-    if !back.is_empty() {
+    if !going_back.is_empty() {
         remarks.push(format!(
             "{} of them go back to the end of the records that both clusters have",
-            back.len()
+            going_back.len()
         ));
     }
     if limited > 0 {
@@ -355,7 +365,7 @@ fn group_row(
         ));
     }
 
-    let is_active = here.is_some_and(|here| here.has_members);
+    let is_active = destination.is_some_and(|group| group.has_members);
     match (committed, ahead) {
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+/// The keys of all documents of one file.
 #[derive(Default)]
 pub(in crate::init) struct Converted {
     keys: BTreeMap<String, String>,
@@ -34,8 +35,14 @@ pub(super) fn entries_at<'v>(value: &'v Value, pointer: &str) -> Vec<(&'v str, S
 pub(in crate::init) struct Login {
     /// Keys of the security table.
     pub(in crate::init) keys: Vec<(String, String)>,
-    /// The key that needs the content of a Secret, and the name of this content.
-    pub(in crate::init) secrets: Vec<(&'static str, String)>,
+    pub(in crate::init) secrets: Vec<SecretReference>,
+}
+
+/// A key of the security table whose content is in a Secret of Kubernetes.
+pub(in crate::init) struct SecretReference {
+    pub(in crate::init) key: &'static str,
+    /// The entry and its Secret, in words.
+    pub(in crate::init) description: String,
 }
 
 impl Converted {
@@ -54,7 +61,7 @@ impl Converted {
         }
     }
 
-    /// `scope` is an alias or a flow.
+    /// `scope` is the alias of a cluster, or a flow such as `eu->us`.
     pub(super) fn set(&mut self, scope: &str, key: &str, value: String) {
         self.keys.insert(format!("{scope}.{key}"), value);
     }

@@ -35,7 +35,7 @@ fn parse_yaml(text: &str) -> Result<Vec<Value>, String> {
 
 fn convert_documents(documents: Vec<Value>) -> Result<Converted, String> {
     let mut converted = Converted::default();
-    converted.search(&Value::Array(documents))?;
+    converted.add_all(&Value::Array(documents))?;
     if converted.is_empty() {
         return Err("it has no MirrorSourceConnector and no KafkaMirrorMaker2".to_owned());
     }
@@ -43,9 +43,9 @@ fn convert_documents(documents: Vec<Value>) -> Result<Converted, String> {
 }
 
 impl Converted {
-    /// Connectors and resources can stand in lists, and in the responses of Connect's API. Both
-    /// parsers limit the depth.
-    fn search(&mut self, value: &Value) -> Result<(), String> {
+    /// Adds the connectors and resources at any depth, because they can stand in lists, and in the
+    /// responses of Connect's API. Both parsers limit the depth, and with it this recursion.
+    fn add_all(&mut self, value: &Value) -> Result<(), String> {
         if let Some(class) = text_at(value, "/connector.class") {
             return self.add_connector(&class, value);
         }
@@ -58,8 +58,8 @@ impl Converted {
                 self.add_connector(&class, spec.get("config").unwrap_or(spec))
             }
             _ => match value {
-                Value::Array(items) => items.iter().try_for_each(|item| self.search(item)),
-                Value::Object(fields) => fields.values().try_for_each(|field| self.search(field)),
+                Value::Array(items) => items.iter().try_for_each(|item| self.add_all(item)),
+                Value::Object(fields) => fields.values().try_for_each(|field| self.add_all(field)),
                 _ => Ok(()),
             },
         }

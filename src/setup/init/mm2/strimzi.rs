@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::converted::{Converted, Login, entries_at, text_at};
+use super::converted::{Converted, Login, SecretReference, entries_at, text_at};
 
 /// A setting that Strimzi keeps in a Secret of Kubernetes.
 struct SecretSetting {
@@ -54,7 +54,7 @@ const SECRETS: [SecretSetting; 7] = [
 ];
 
 /// The key of the security table, and the field of `authentication` that has its value.
-const LOGIN: [(&str, &str); 5] = [
+const LOGIN_FIELDS: [(&str, &str); 5] = [
     ("username", "username"),
     ("oauth_client_id", "clientId"),
     ("oauth_token_url", "tokenEndpointUri"),
@@ -62,7 +62,7 @@ const LOGIN: [(&str, &str); 5] = [
     ("oauth_audience", "audience"),
 ];
 
-/// Strimzi turns the former names into today's keys.
+/// The key of a flow, and the JSON pointer from a mirror to its value. The later row of a key wins.
 const PATTERNS: [(&str, &str); 6] = [
     ("topics", "/topicsPattern"),
     ("topics.exclude", "/topicsBlacklistPattern"),
@@ -72,6 +72,7 @@ const PATTERNS: [(&str, &str); 6] = [
     ("groups.exclude", "/groupsExcludePattern"),
 ];
 
+/// Adds the clusters and the mirrors of one resource.
 pub(super) fn add(converted: &mut Converted, spec: &Value) -> Result<(), String> {
     let list = |key| {
         spec.get(key)
@@ -139,12 +140,12 @@ fn login(cluster: &Value) -> Login {
         _ => None,
     });
 
-    // The key verify_hostname implies TLS, so that no password goes out in a plain first try.
+    // The key verify_hostname implies TLS, so that no password goes out in a first try without TLS.
     let algorithm = text_at(cluster, "/config/ssl.endpoint.identification.algorithm");
     let verifies_host = algorithm.is_none_or(|name| !name.is_empty());
     let verify_hostname = cluster.get("tls").map(|_| verifies_host.to_string());
 
-    let keys = LOGIN
+    let keys = LOGIN_FIELDS
         .map(|(key, name)| (key, field(name)))
         .into_iter()
         .chain([
@@ -155,15 +156,18 @@ fn login(cluster: &Value) -> Login {
         .collect();
     let secrets = SECRETS
         .iter()
-        .filter_map(|setting| Some((setting.key, secret_name(cluster, setting)?)))
+        .filter_map(|setting| secret_reference(cluster, setting))
         .collect();
     Login { keys, secrets }
 }
 
-/// The entry and its Secret in words; `None` if the cluster does not have the setting.
-fn secret_name(cluster: &Value, setting: &SecretSetting) -> Option<String> {
+/// `None` if the cluster does not have the setting.
+fn secret_reference(cluster: &Value, setting: &SecretSetting) -> Option<SecretReference> {
     let reference = cluster.pointer(setting.reference)?;
     let entry = text_at(reference, setting.entry).or_else(|| text_at(reference, "/pattern"))?;
     let secret = text_at(reference, "/secretName")?;
-    Some(format!("{entry} of Secret {secret}"))
+    Some(SecretReference {
+        key: setting.key,
+        description: format!("{entry} of Secret {secret}"),
+    })
 }

@@ -20,7 +20,7 @@ use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
-use crate::topics::events::{Effect, Effects, Ready, Work};
+use crate::topics::events::{Effect, Effects, Ready, TopicWork};
 
 /// Whether the listed topics are the mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -296,7 +296,7 @@ impl Topic {
                     self.hold_wanted
                 };
                 if is_due {
-                    self.queue(Work::Hold, effects);
+                    self.queue(TopicWork::Hold, effects);
                 }
             }
             (TopicAction::Nothing, Some(copy)) => {
@@ -314,7 +314,7 @@ impl Topic {
             (TopicAction::Create | TopicAction::Grow { .. }, _) if !context.coordinates() => {
                 effects.push(Effect::Retry)
             }
-            (step, _) => self.queue(Work::Prepare { partitions, step }, effects),
+            (step, _) => self.queue(TopicWork::Prepare { partitions, step }, effects),
         }
     }
 

@@ -18,7 +18,7 @@ use truemirror_wire::reason_text;
 
 pub(super) use self::listing::ListedIdentity;
 use super::context::Context;
-use super::events::{Effect, Effects, Event, Ready, Work};
+use super::events::{Effect, Effects, Event, Ready, TopicWork};
 
 /// How long a topic stays FAILED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ impl Topic {
     }
 
     /// Queues a step. No other step of the topic may wait or run.
-    fn queue(&mut self, work: Work, effects: &mut Effects) {
+    fn queue(&mut self, work: TopicWork, effects: &mut Effects) {
         self.busy = true;
         effects.push(Effect::Queue(Arc::clone(&self.name), work));
     }
@@ -166,7 +166,7 @@ impl Topic {
         self.logged = None;
 
         if self.hold_wanted && !self.is_held() {
-            self.queue(Work::Hold, effects);
+            self.queue(TopicWork::Hold, effects);
         }
     }
 
@@ -184,7 +184,7 @@ impl Topic {
         self.hold_wanted = true;
 
         if context.desired(&self.name) == DesiredState::Mirroring && !self.busy {
-            self.queue(Work::Hold, effects);
+            self.queue(TopicWork::Hold, effects);
         }
     }
 

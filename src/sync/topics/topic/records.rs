@@ -8,7 +8,7 @@ use truemirror_domain::topics::desired::TopicGate;
 
 use super::Topic;
 use crate::topics::context::Context;
-use crate::topics::events::{Effect, Effects, Work};
+use crate::topics::events::{Effect, Effects, TopicWork};
 use crate::topics::reasons;
 
 impl Topic {
@@ -115,7 +115,7 @@ impl Topic {
         };
 
         if !self.busy && has_work {
-            self.queue(Work::Recreate, effects);
+            self.queue(TopicWork::Recreate, effects);
         }
     }
 
@@ -155,7 +155,7 @@ impl Topic {
             context.prepared_for(&self.name) == DesiredState::Mirroring || is_stopping();
         let is_wanted = !is_deleted && is_copied && !context.is_recreating(&self.name);
         if is_wanted && self.ready && !self.busy && !self.failed_for_good() {
-            self.queue(Work::Hold, effects);
+            self.queue(TopicWork::Hold, effects);
         }
     }
 
@@ -187,7 +187,7 @@ impl Topic {
 
         if is_stopped {
             self.restored_by = Some(record.state_epoch);
-            self.queue(Work::Restore, effects);
+            self.queue(TopicWork::Restore, effects);
         }
     }
 

@@ -11,7 +11,7 @@ use truemirror_wire::reason_text;
 
 use super::{Failure, Topic};
 use crate::topics::context::Context;
-use crate::topics::events::{Effect, Effects, Event, StepResult, Work};
+use crate::topics::events::{Effect, Effects, Event, StepResult, TopicWork};
 use crate::topics::step_error::StepError;
 
 /// Two mirrors can begin with the same topic at the same time. They write to different partitions
@@ -21,8 +21,8 @@ const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 impl Topic {
     /// Marks the topic as new if this step can write its first record: another mirror may begin
     /// with it at the same time.
-    pub(crate) fn step_started(&mut self, context: &Context, work: &Work) {
-        let claims = matches!(work, Work::Prepare { .. } | Work::Hold);
+    pub(crate) fn step_started(&mut self, context: &Context, work: &TopicWork) {
+        let claims = matches!(work, TopicWork::Prepare { .. } | TopicWork::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();
     }
 
@@ -99,7 +99,7 @@ impl Topic {
     fn on_held(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         if context.record(&self.name).is_none() {
             // The record was written, but this process has not read it yet.
-            self.queue(Work::Hold, effects);
+            self.queue(TopicWork::Hold, effects);
         } else if self.new_claim && context.states.model().mirrors().len() > 1 {
             self.busy = true;
             let name = Arc::clone(&self.name);

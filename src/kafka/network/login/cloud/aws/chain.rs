@@ -31,14 +31,14 @@ const AGENTS: [&str; 4] = [
 pub(super) struct Chain {
     /// The name of the origin in errors.
     pub(super) name: String,
-    pub(super) origin: Origin,
+    pub(super) origin: CredentialsOrigin,
     /// The roles to assume, each with the credentials of the step before.
     pub(super) roles: Vec<Role>,
 }
 
 /// The origin of the first credentials.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum CredentialsOrigin {
     Keys(Credentials),
     /// A command line for the shell.
     Process(String),
@@ -74,7 +74,7 @@ impl Role {
 }
 
 impl Chain {
-    fn of(name: &str, origin: Origin) -> Self {
+    fn of(name: &str, origin: CredentialsOrigin) -> Self {
         Self {
             name: name.to_owned(),
             origin,
@@ -113,7 +113,7 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
     if let Some(token_file) = environment.secret_file("AWS_WEB_IDENTITY_TOKEN_FILE")? {
         let arn = environment.get("AWS_ROLE_ARN");
         let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
-        let origin = Origin::WebIdentity {
+        let origin = CredentialsOrigin::WebIdentity {
             role: Role::new(arn, environment.get("AWS_ROLE_SESSION_NAME")),
             token_file,
         };
@@ -172,7 +172,9 @@ fn of_profile(
             Some(arn) if !is_source_with_keys => arn,
             _ => {
                 let process = profile.get("credential_process");
-                match keys.or_else(|| process.map(|line| Origin::Process(line.to_owned()))) {
+                match keys
+                    .or_else(|| process.map(|line| CredentialsOrigin::Process(line.to_owned())))
+                {
                     Some(origin) => break origin,
                     None if uses_sso(profile) => return Err(fault(NO_SSO)),
                     None if visited.is_empty() => return Ok(None),
@@ -197,7 +199,7 @@ fn of_profile(
         };
         if let Some(token_file) = profile.get("web_identity_token_file") {
             let token_file = token_file.into();
-            break Origin::WebIdentity { role, token_file };
+            break CredentialsOrigin::WebIdentity { role, token_file };
         }
         roles.push(role);
 
@@ -242,12 +244,12 @@ fn keys(
     key_id: Option<&str>,
     secret_key: Option<&str>,
     session_token: Option<&str>,
-) -> Result<Option<Origin>, &'static str> {
+) -> Result<Option<CredentialsOrigin>, &'static str> {
     match (key_id, secret_key) {
         (None, None) => Ok(None),
         (Some(_), None) => Err("has an access key id, but no secret access key"),
         (None, Some(_)) => Err("has a secret access key, but no access key id"),
-        (Some(key_id), Some(secret_key)) => Ok(Some(Origin::Keys(Credentials {
+        (Some(key_id), Some(secret_key)) => Ok(Some(CredentialsOrigin::Keys(Credentials {
             key_id: key_id.to_owned(),
             secret_key: secret_key.to_owned().into(),
             session_token: session_token.map(|token| token.to_owned().into()),
@@ -256,7 +258,7 @@ fn keys(
     }
 }
 
-fn environment_keys(environment: &Environment) -> Result<Option<Origin>, String> {
+fn environment_keys(environment: &Environment) -> Result<Option<CredentialsOrigin>, String> {
     let keys = keys(
         environment.get("AWS_ACCESS_KEY_ID"),
         environment.get("AWS_SECRET_ACCESS_KEY"),
@@ -265,7 +267,7 @@ fn environment_keys(environment: &Environment) -> Result<Option<Origin>, String>
     keys.map_err(|why| format!("the environment {why} (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY)"))
 }
 
-fn container(environment: &Environment) -> Result<Option<Origin>, String> {
+fn container(environment: &Environment) -> Result<Option<CredentialsOrigin>, String> {
     let relative = environment.get("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     let full = environment.get("AWS_CONTAINER_CREDENTIALS_FULL_URI");
     let url = match (relative, full) {
@@ -286,7 +288,7 @@ fn container(environment: &Environment) -> Result<Option<Origin>, String> {
 
     let token_file = environment.secret_file("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
     let token = environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
-    Ok(Some(Origin::Container {
+    Ok(Some(CredentialsOrigin::Container {
         url,
         token_file,
         token: token.map(|token| token.to_owned().into()),
@@ -303,7 +305,7 @@ fn is_private(url: &str) -> bool {
     })
 }
 
-fn instance(environment: &Environment) -> Option<Origin> {
+fn instance(environment: &Environment) -> Option<CredentialsOrigin> {
     let is_set_to = |name: &str, expected: &str| {
         let value = environment.get(name);
         value.is_some_and(|value| value.eq_ignore_ascii_case(expected))
@@ -319,7 +321,7 @@ fn instance(environment: &Environment) -> Option<Origin> {
     };
     let url = environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT");
     let url = url.unwrap_or(default).trim_end_matches('/').to_owned();
-    Some(Origin::Instance { url })
+    Some(CredentialsOrigin::Instance { url })
 }
 
 #[cfg(test)]
@@ -351,10 +353,12 @@ mod tests {
             Err(error) => return error,
         };
         let mut steps = vec![match chain.origin {
-            Origin::Keys(keys) => keys.key_id,
-            Origin::Process(line) => line,
-            Origin::WebIdentity { role, .. } => format!("{} as {}", role.arn, role.session_name),
-            Origin::Container { url, .. } | Origin::Instance { url } => url,
+            CredentialsOrigin::Keys(keys) => keys.key_id,
+            CredentialsOrigin::Process(line) => line,
+            CredentialsOrigin::WebIdentity { role, .. } => {
+                format!("{} as {}", role.arn, role.session_name)
+            }
+            CredentialsOrigin::Container { url, .. } | CredentialsOrigin::Instance { url } => url,
         }];
         steps.extend(chain.roles.into_iter().map(|role| role.arn));
         steps.join(" > ")

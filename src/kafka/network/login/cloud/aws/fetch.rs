@@ -8,7 +8,7 @@ use serde::Deserialize;
 use truemirror_security::Secret;
 use zeroize::Zeroizing;
 
-use super::chain::{Origin, Role};
+use super::chain::{CredentialsOrigin, Role};
 use super::signer::{Credentials, Signer};
 use crate::network::errors::TokenError;
 use crate::network::login::cloud::environment::read_file;
@@ -31,10 +31,13 @@ pub(super) struct Fetcher<'f> {
 }
 
 impl Fetcher<'_> {
-    pub(super) async fn credentials(&self, origin: &Origin) -> Result<Credentials, TokenError> {
+    pub(super) async fn credentials(
+        &self,
+        origin: &CredentialsOrigin,
+    ) -> Result<Credentials, TokenError> {
         match origin {
-            Origin::Keys(credentials) => Ok(credentials.clone()),
-            Origin::Process(line) => {
+            CredentialsOrigin::Keys(credentials) => Ok(credentials.clone()),
+            CredentialsOrigin::Process(line) => {
                 let command = ["sh".to_owned(), "-c".to_owned(), line.clone()];
                 let printed = token_command::run(&command).await;
                 let printed = printed.map_err(|words| TokenError::Command {
@@ -43,11 +46,11 @@ impl Fetcher<'_> {
                 })?;
                 of_json(printed.expose())
             }
-            Origin::WebIdentity { role, token_file } => {
+            CredentialsOrigin::WebIdentity { role, token_file } => {
                 let token = read_file(token_file).await?;
                 self.web_identity(role, &token).await
             }
-            Origin::Container {
+            CredentialsOrigin::Container {
                 url,
                 token_file,
                 token,
@@ -63,7 +66,7 @@ impl Fetcher<'_> {
                 }
                 of_json(self.get(url, &headers).await?.text())
             }
-            Origin::Instance { url } => self.instance(url).await,
+            CredentialsOrigin::Instance { url } => self.instance(url).await,
         }
     }
 
