@@ -189,10 +189,11 @@ pub mod state_log {
 }
 
 pub mod status {
+    pub use truemirror_domain::reasons::with_command;
     pub use truemirror_domain::status::{
         ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
         OpenTransaction, PairStatus, PartitionStatus, RecordedMirror, RecordedPartition, Status,
-        TopicError, VerifiedStatus, with_command,
+        TopicError, VerifiedStatus,
     };
 }
 

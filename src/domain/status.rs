@@ -286,19 +286,6 @@ pub struct VerifiedStatus {
 /// After this silence, the source may have more records than truemirror knows.
 const SILENT_SECONDS: f64 = 3.0;
 
-/// Adds mirror and topic to the command in a reason, so that operators can paste it. Does not
-/// change a complete command.
-pub fn with_command(reason: &str, mirror: &str, topic: &str) -> String {
-    const COMMAND: &str = "truemirror recover";
-    if reason.contains("truemirror recover --") {
-        return reason.to_owned();
-    }
-    reason.replace(
-        COMMAND,
-        &format!("{COMMAND} --mirror {mirror} --topics {topic}"),
-    )
-}
-
 impl PartitionStatus {
     /// The lag in records, if known. While the source is silent, a lag of 0 counts as unknown, and
     /// a larger lag is a minimum.
@@ -368,13 +355,5 @@ mod tests {
             };
             assert_eq!(partition.known_lag(), known, "{records:?} {seconds:?}");
         }
-    }
-
-    #[test]
-    fn the_command_in_a_reason_is_completed_once() {
-        let complete = "remove it, then truemirror recover --mirror m --topics t";
-        let reason = with_command("remove it, then truemirror recover", "m", "t");
-        assert_eq!(reason, complete);
-        assert_eq!(with_command(&reason, "m", "t"), complete);
     }
 }

@@ -22,6 +22,7 @@ use truemirror_takeover::Takeover;
 
 use super::ownership::{Members, Ownership};
 use super::share_groups::SharedTopics;
+use super::timed_cluster::TimedCluster;
 
 /// The configuration of one mirror, and its connections to other parts of the process.
 pub struct MirrorParts {
@@ -69,13 +70,6 @@ impl std::fmt::Debug for MirrorParts {
             .field("name", &self.config.name)
             .finish_non_exhaustive()
     }
-}
-
-/// A cluster and the time limit of one request to it. A request's future owns this value.
-#[derive(Clone, Debug)]
-pub(crate) struct TimedCluster {
-    pub(crate) cluster: Cluster,
-    pub(crate) timeout: Duration,
 }
 
 /// Parts get a shared reference, so only the mirror changes it.

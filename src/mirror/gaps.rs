@@ -18,11 +18,12 @@ use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 use truemirror_kafka::consumer_groups::readers::{Readers, ReadersError, reading_groups};
 use truemirror_kafka::records::replica::{Replica, ReplicaError};
 
-use super::context::{Context, TimedCluster};
+use super::context::Context;
 use super::effects::{Effects, PartitionAction};
 use super::keys::PartitionKey;
 use super::partition::{OwnEnd, Partition, Partitions, Reader};
 use super::response::Response;
+use super::timed_cluster::TimedCluster;
 
 /// Reads the groups of the destination, once for all partitions that have a gap.
 #[derive(Debug, Default)]

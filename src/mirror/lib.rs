@@ -42,6 +42,7 @@ mod stop;
 mod takeovers;
 #[cfg(test)]
 mod tests;
+mod timed_cluster;
 
 use std::pin::pin;
 use std::sync::Arc;

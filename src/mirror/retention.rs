@@ -17,13 +17,14 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::{OffsetKind, PartitionError, delete_records};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::context::{Context, TimedCluster};
+use super::context::Context;
 use super::effects::{Effects, PartitionAction};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::read_log;
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
+use super::timed_cluster::TimedCluster;
 use crate::append::foreign_writes;
 use crate::offsets::read_several;
 

@@ -15,7 +15,7 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, share_group_topics};
 
-use crate::context::TimedCluster;
+use crate::timed_cluster::TimedCluster;
 
 /// The pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_secs(60);

@@ -1,8 +1,8 @@
 //! Foresees what `on_divergence` does with a topic. Must not change a cluster.
 
 use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::reasons::with_command;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::status::with_command;
 use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 

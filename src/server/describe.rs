@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use truemirror_coordinator::LastRounds;
 use truemirror_coordinator::messages::refused;
+use truemirror_domain::reasons::with_command;
 use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
-use truemirror_domain::status::{JobStatus, MirrorStatus, PartitionStatus, with_command};
+use truemirror_domain::status::{JobStatus, MirrorStatus, PartitionStatus};
 use truemirror_domain::topics::read_only::LIFTING;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::mirror_rpc::{

@@ -18,10 +18,9 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
 //! coordinator removes the mark, and all owners compare both logs again.
 
-use crate::reasons::{Code, Reason, RepairObstacle};
+use crate::reasons::{Code, Reason, RepairObstacle, with_command};
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{Divergence, PartitionValue};
-use crate::status::with_command;
 use crate::types::TopicId;
 
 /// Reaction to a destination topic that is ahead of its source or differs from it

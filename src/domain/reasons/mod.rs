@@ -1,7 +1,9 @@
 //! Why a partition, a topic or a switch fails or waits: a code, the facts and a remedy.
 
 mod code;
+mod command;
 mod value;
 
 pub use self::code::Code;
+pub use self::command::with_command;
 pub use self::value::{Label, Reason, ReasonCodec, RepairObstacle};

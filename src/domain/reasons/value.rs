@@ -1,7 +1,7 @@
 //! A reason as a value. Must not know its stored form: `wire::reason_text` does.
 
 use super::Code;
-use crate::status::with_command;
+use super::command::with_command;
 
 /// Why something fails or waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,11 +16,11 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
     Look, Successor, add_producers, aged, deleted, go_on_at, listed,
 };
+use truemirror_domain::reasons::with_command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::{LateWrites, SourceWatch};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
-use truemirror_domain::status::with_command;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::types::{ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, TopicMetadata, Topics};

@@ -10,10 +10,11 @@ use truemirror_domain::throughput::other_producers::Producers;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::{Effects, Timer};
 use crate::keys::LaneKey;
 use crate::response::{Produced, Response};
+use crate::timed_cluster::TimedCluster;
 
 /// The pause before a ping. The ping then meets the broker at a random point of its work.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -17,12 +17,13 @@ use truemirror_wire::api::txn_markers::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{MarkerLane, Tag};
 use crate::ownership::Permit;
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
+use crate::timed_cluster::TimedCluster;
 
 /// The maximum number of control batches in one request. A broker needs about 0.2 s for them. A
 /// single partition may ask for more.

@@ -10,10 +10,11 @@ use truemirror_kafka::admin::permissions::{DESCRIBE, allowed, lacks};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::Effects;
 use crate::offsets::read_offsets;
 use crate::response::{OthersResponse, Response};
+use crate::timed_cluster::TimedCluster;
 
 /// Sends the requests that are due. Returns the producers that can feel the load of `broker`.
 pub(super) fn search(

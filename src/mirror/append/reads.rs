@@ -15,12 +15,13 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::offsets::{OffsetKind, describe_producers};
 use truemirror_kafka::records::append::entry_of;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::{PartitionKey, Tag};
 use crate::offsets::{READ_TIMEOUT, read_offsets};
 use crate::partition::{Partition, Partitions};
 use crate::response::{PartitionResponse, Response};
+use crate::timed_cluster::TimedCluster;
 
 /// The pause between requests to a destination that does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

@@ -16,9 +16,10 @@ use truemirror_kafka::offsets::times::{LookUpError, look_up};
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon, obstacle};
 use truemirror_wire::fillers::FILLER_TIME;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::keys::Tag;
 use crate::response::BulkResponse;
+use crate::timed_cluster::TimedCluster;
 
 /// The partitions of a topic whose horizons are searched at the same time.
 const AT_ONCE: usize = 16;

@@ -24,12 +24,13 @@ use truemirror_wire::reason_text;
 pub(super) use self::batches::{FrontAction, prepare_front, refused};
 use self::check::{Candidate, check, known_obstacle};
 pub(super) use self::encoder::Encoder;
-use super::context::{Context, TimedCluster};
+use super::context::Context;
 use super::effects::{Effects, PartitionAction};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::READ_TIMEOUT;
 use super::partition::{Partition, Partitions};
 use super::response::{BulkResponse, Response};
+use super::timed_cluster::TimedCluster;
 
 /// The maximum number of scans at the same time. Each scan decompresses the batches that it reads.
 const MAX_SCANS: usize = 2;

@@ -20,11 +20,12 @@ use truemirror_verify::{BothTopics, PartitionHistory};
 use truemirror_wire::reason_text;
 
 use super::markers::{self, Coordinators, follows_clients};
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{FetcherKey, Tag};
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
+use crate::timed_cluster::TimedCluster;
 
 /// The maximum number of comparisons at the same time for one pair of leaders. Each comparison
 /// reads up to 1 MiB from both sides. The limit is for each pair, so that a slow broker does not

@@ -19,13 +19,14 @@ use truemirror_wire::fillers::has_fillers;
 use super::recoder::Recoder;
 use super::request::{delay, delay_by};
 use super::{batches, transactions};
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::FetcherKey;
 use crate::memory::Held;
 use crate::offsets::{READ_TIMEOUT, read_log};
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
+use crate::timed_cluster::TimedCluster;
 
 /// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large
 /// batch.

@@ -12,12 +12,13 @@ use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
 use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
 use truemirror_kafka::records::isolation::IsolationLevel;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::{Effects, Timer};
 use crate::keys::{FetcherKey, PartitionKey};
 use crate::memory::Memory;
 use crate::partition::{Partition, Partitions};
 use crate::response::{FetchEnd, Requested, Response};
+use crate::timed_cluster::TimedCluster;
 
 /// The pause after a fetch that the source's leader could not serve.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);

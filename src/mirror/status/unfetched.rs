@@ -8,11 +8,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::partition::SourceEnds;
 
-use crate::context::{Context, TimedCluster};
+use crate::context::Context;
 use crate::effects::Effects;
 use crate::offsets::read_source_ends;
 use crate::partition::{Partition, Partitions};
 use crate::response::{PartitionResponse, Response};
+use crate::timed_cluster::TimedCluster;
 
 /// The ends in the response to a fetch are outdated after this time.
 const OUTDATED_AFTER: Duration = Duration::from_secs(2);
