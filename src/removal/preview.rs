@@ -175,12 +175,16 @@ mod tests {
             (Verdict::BehindStop(why()), ["continues"; 3]),
             (Verdict::Fails(why()), ["fails"; 3]),
             (Verdict::Unknown(why()), ["unknown"; 3]),
-            (Verdict::Differs(why()), ["fails", "recreates", "truncates"]),
+            (
+                Verdict::Differs(why()),
+                ["differs", "recreates", "truncates"],
+            ),
         ];
         for (verdict, expected) in cases {
             let outcomes = policies.map(|policy| match Decision::of(verdict.clone(), policy) {
                 Ok(Decision::KeepRecords(Preview::Continues(_))) => "continues",
                 Ok(Decision::KeepRecords(Preview::Fails(_))) => "fails",
+                Ok(Decision::KeepRecords(Preview::Differs(_))) => "differs",
                 Ok(Decision::KeepRecords(preview)) => panic!("{preview:?}"),
                 Ok(Decision::Recreate { .. }) => "recreates",
                 Ok(Decision::Truncate { .. }) => "truncates",

@@ -65,8 +65,8 @@ pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 impl Jobs {
     /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that
     /// have failed.
-    #[doc(hidden)]
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
         // ACLs come twice, because only the second round removes an ACL.
         let jobs = [

@@ -9,13 +9,13 @@ use serde_json::Value;
 fn declared() -> BTreeMap<String, BTreeSet<String>> {
     let source = include_str!("../../../src/metrics/lib.rs");
     let metric = Regex::new(
-        r#"(?s)"(truemirror_\w+)",\s*"(?:[^"\\]|\\.)*",\s*&?(PARTITION|\|of\||\[[^\]]*\])"#,
+        r#"(?s)"(truemirror_\w+)",\s*help: "(?:[^"\\]|\\.)*",\s*(?:labels: &)?(PARTITION|value_of|\[[^\]]*\])"#,
     );
     let label = Regex::new(r#""(\w+)""#).unwrap();
     let mut found: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for metric in metric.unwrap().captures_iter(source) {
         let labels = match metric.get(2).map_or("", |labels| labels.as_str()) {
-            "PARTITION" | "|of|" => r#""mirror", "topic", "partition""#,
+            "PARTITION" | "value_of" => r#""mirror", "topic", "partition""#,
             labels => labels,
         };
         let labels = label.captures_iter(labels).map(|found| found[1].to_owned());
