@@ -86,15 +86,15 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     );
 
     let outcome = tokio::select! {
-            name = signals.next() => {
-                info!(signal = name, "stopping");
-                Ok(())
-            }
-    // A part that ends before the stop has failed, also if it returns no error.
-            Some(ended) = daemon.parts.join_next() => {
-                ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly))
-            }
-        };
+        name = signals.next() => {
+            info!(signal = name, "stopping");
+            Ok(())
+        }
+        // A part that ends before the stop has failed, also if it returns no error.
+        Some(ended) = daemon.parts.join_next() => {
+            ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly))
+        }
+    };
     daemon.stop.cancel();
 
     let deadline = match config.destination.takeover {

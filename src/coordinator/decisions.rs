@@ -99,8 +99,8 @@ decisions! {
         draft.forget_topic(mirror, &topic)
     }
 
-/// Records the values that `stop` sets back for held configs, each topic independently. The
-/// result says for each topic whether it is held. See `Draft::renew_restored`.
+    /// Records the values that `stop` sets back for held configs, each topic independently. The
+    /// result says for each topic whether it is held. See `Draft::renew_restored`.
     fn renew_restored(
         draft,
         mirror: Arc<str>,
@@ -183,8 +183,8 @@ decisions! {
         draft.leave_topic(mirror, &topic)
     }
 
-/// Ends the wait of stops for new partitions. The flag of a topic says that the mirror has
-/// created or accepted its copy. See `Draft::end_additions`.
+    /// Ends the wait of stops for new partitions. The flag of a topic says that the mirror has
+    /// created or accepted its copy. See `Draft::end_additions`.
     #[doc(hidden)]
     fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
         for (topic, exists) in &topics {
@@ -297,8 +297,8 @@ decisions! {
         }
     }
 
-/// Marks topics as ended, so that the coordinators remove their records. Skips a topic whose
-/// record has another state epoch than the given one: the caller has judged an older record.
+    /// Marks topics as ended, so that the coordinators remove their records. Skips a topic whose
+    /// record has another state epoch than the given one: the caller has judged an older record.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
@@ -309,7 +309,7 @@ decisions! {
         }
     }
 
-/// The current record of the mirror's switch. The response gives the right to decide by it.
+    /// The current record of the mirror's switch. The response gives the right to decide by it.
     #[doc(hidden)]
     fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
         draft.switch(mirror).cloned()

@@ -81,7 +81,7 @@ use self::takeovers::Takeovers;
 /// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// Replaces [`END_GRACE`] during a takeover. The clients of its partitions would otherwise wait
+/// Replaces `END_GRACE` during a takeover. The clients of its partitions would otherwise wait
 /// until the session of this broker ends.
 pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 

@@ -21,7 +21,8 @@ pub enum Preview {
     /// The copy differs, and the policy is `fail`: a partition becomes FAILED with this reason, and
     /// no record is removed.
     Differs(String),
-    /// A partition becomes FAILED with this reason under every policy, and no record is removed.
+    /// A partition becomes FAILED with this reason, and no record is removed: no policy repairs it,
+    /// or `truncate` finds no end to cut.
     Fails(String),
     Removes(Removal),
 }

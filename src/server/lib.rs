@@ -135,23 +135,23 @@ pub async fn serve_port<S: Service>(
 
     loop {
         let accepted = tokio::select! {
-                    biased;
-                    () = stop.cancelled() => break,
-                    Some(_) = connections.join_next() => continue,
-                    () = sleep_until(next_reload) => {
-                        // A task of its own reads the file, so that new connections do not wait.
-                        // Only one such task runs. Errors of the file are logged there.
-                        if let Some(users) = security.users.clone()
-                            && reload_task.as_ref().is_none_or(AbortHandle::is_finished)
-                        {
-        let reload = async move { drop(users.current().await) };
-        reload_task = Some(connections.spawn(reload));
-                        }
-                        next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
-                        continue;
-                    }
-                    accepted = listener.accept() => accepted,
-                };
+            biased;
+            () = stop.cancelled() => break,
+            Some(_) = connections.join_next() => continue,
+            () = sleep_until(next_reload) => {
+                // A task of its own reads the file, so that new connections do not wait. Only one
+                // such task runs. Errors of the file are logged there.
+                if let Some(users) = security.users.clone()
+                    && reload_task.as_ref().is_none_or(AbortHandle::is_finished)
+                {
+                    let reload = async move { drop(users.current().await) };
+                    reload_task = Some(connections.spawn(reload));
+                }
+                next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
+                continue;
+            }
+            accepted = listener.accept() => accepted,
+        };
 
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
@@ -193,10 +193,10 @@ pub async fn serve_port<S: Service>(
         let error_log = Arc::clone(&error_log);
         connections.spawn(async move {
             tokio::select! {
-                            biased;
-            Ok(limit_reached) = eviction => error_log.record(peer, &limit_reached.into()),
-                            () = accept_connection(connection, stream, &security) => {}
-                        }
+                biased;
+                Ok(limit_reached) = eviction => error_log.record(peer, &limit_reached.into()),
+                () = accept_connection(connection, stream, &security) => {}
+            }
             drop(counted);
         });
     }

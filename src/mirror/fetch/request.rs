@@ -51,7 +51,7 @@ pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
         && partition.state().copies()
         && !source.is_delayed()
         && queue.reading().blocked().is_none()
-&& partition.undecided().is_none_or(is_before_end)
+        && partition.undecided().is_none_or(is_before_end)
         // Only the response to a fetch ends the wait for a new leader of the source.
         && (!queue.was_dropped() || source.unconfirmed_since().is_some())
         && cx.topics.is_held(&partition.name().topic)

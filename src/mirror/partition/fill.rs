@@ -114,7 +114,8 @@ impl Partition {
                 mirror = %cx.name,
                 topic = %self.name.topic,
                 partition = self.name.partition,
-                reason = reason_text::encode(&reason), "partition falls behind"
+                reason = reason_text::encode(&reason),
+                "partition falls behind"
             );
         }
     }

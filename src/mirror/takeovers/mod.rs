@@ -542,8 +542,8 @@ fn log_end(partitions: usize, took: Duration, errors: &[TakeoverError], cx: &Con
         Some(error) => {
             cx.count(&cx.parts.metrics.turns, "failed");
             info!(
-            %mirror, partitions, failed = errors.len(), ?took, %error,
-            "takeover ended early; the partitions continue at the ends of their logs"
+                %mirror, partitions, failed = errors.len(), ?took, %error,
+                "takeover ended early; the partitions continue at the ends of their logs"
             );
         }
     }
