@@ -48,6 +48,10 @@ impl MirrorView<'_> {
                     source: *source_end,
                     destination: *copy_ends.get(index)?,
                 };
+                if ends.destination <= ends.source {
+                    return None;
+                }
+
                 let key = MirrorPartition::new(self.mirror, topic, *index);
                 let value = self.states.partition(&key).unwrap_or_default();
                 Some((key.partition, first_unexplained_offset(ends, &value)?))

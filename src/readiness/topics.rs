@@ -143,7 +143,12 @@ impl MirrorView<'_> {
         let names: BTreeSet<_> = moving.iter().chain(records.keys()).collect();
         let mut without_original = Vec::new();
         for name in names.into_iter().filter(|name| !ended.contains(*name)) {
-            let pair_record = self.pair_record(name);
+            // The pair's record matters only for a topic that the source lacks.
+            let pair_record = self
+                .source
+                .lacks_topic(name)
+                .then(|| self.pair_record(name))
+                .flatten();
             let facts = TopicFacts {
                 mirror: self.mirror,
                 name,
