@@ -25,8 +25,6 @@ pub(super) enum RowCause {
     GroupRequestFailed,
     /// A request about our rights on topics has failed.
     RightsUnknown,
-    /// These operations are not allowed on some topics.
-    MissingRights(Vec<&'static str>),
     /// A cluster refuses a request about a topic.
     Refused(ClusterRefusal),
     /// The metadata of a topic has this error.
@@ -48,7 +46,7 @@ pub(super) enum RowCause {
     /// A partition gets transactions faster than the destination fills their holes.
     FastTransactions,
     /// `run` would fail a partition for `prefix_limit`.
-    PrefixLimit,
+    PrefixLimit { remedy: String },
     /// This host does not reach the listener of a process.
     UnreachableListener,
 }

@@ -34,7 +34,10 @@ pub(super) async fn check(
         let found = format!("{}: {}", cost.topic, cost.found);
         match &cost.refusal {
             Some(remedy) => {
-                let found = RowCause::PrefixLimit.at_topic(&cost.topic, found);
+                let cause = RowCause::PrefixLimit {
+                    remedy: remedy.clone(),
+                };
+                let found = cause.at_topic(&cost.topic, found);
                 report.fail(check, label, found, remedy);
             }
             None => report.ok(check, label, found),

@@ -129,11 +129,12 @@ fn planned_topics<'t>(
     }
 }
 
-/// Topics that a cluster refuses with the same error code have one cause.
+/// Topics that a cluster refuses with the same error code have one cause, if the code tells it.
 fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> Observation {
+    let refusal = error.refusal.filter(|refusal| refusal.tells_cause());
     Observation {
         text,
-        cause: error.refusal.map(RowCause::Refused),
+        cause: refusal.map(RowCause::Refused),
         topic: topic.cloned(),
     }
 }
@@ -394,11 +395,7 @@ async fn check_rights(
 
     for (operations, topics) in lacking {
         let command = cluster.tools.grant_each(&operations, "--topic", &topics);
-        let found = Observation {
-            text: format!("{} is missing for {}", operations.join(", "), some(&topics)),
-            topic: topics.first().copied().cloned(),
-            cause: Some(RowCause::MissingRights(operations)),
-        };
+        let found = format!("{} is missing for {}", operations.join(", "), some(&topics));
         report.fail(
             check,
             label,

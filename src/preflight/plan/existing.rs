@@ -2,6 +2,7 @@
 //! truncates or deletes them. Must not compare records: [`truemirror_removal`] does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use truemirror_coordinator::Earlier;
@@ -9,7 +10,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_removal::{Obstacle, Preview, Removal, Settings, Subject, Unknown};
+use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
 
 use super::rows::{Action, Row};
@@ -44,12 +45,13 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// An obstacle to a removal. Missing rights count as the same for all resources.
+/// An obstacle to a removal. Missing rights count as the same for all resources of a kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Blocker {
     Right {
         side: Side,
         operations: Vec<&'static str>,
+        resource_kind: Discriminant<Resource>,
     },
     Other(Obstacle),
 }
@@ -74,10 +76,14 @@ impl Blocker {
     fn of(obstacle: &Obstacle) -> Self {
         match obstacle {
             Obstacle::Right {
-                side, operations, ..
+                side,
+                operations,
+                resource,
+                ..
             } => Self::Right {
                 side: *side,
                 operations: operations.clone(),
+                resource_kind: discriminant(resource),
             },
             other => Self::Other(other.clone()),
         }

@@ -50,6 +50,21 @@ pub(crate) struct ClusterRefusal {
     code: Option<ErrorCode>,
 }
 
+impl ClusterRefusal {
+    /// False if only the broker's message says what is wrong, such as which config is invalid.
+    pub(crate) fn tells_cause(self) -> bool {
+        !matches!(
+            self.code,
+            Some(
+                ErrorCode::INVALID_CONFIG
+                    | ErrorCode::POLICY_VIOLATION
+                    | ErrorCode::INVALID_REQUEST
+                    | ErrorCode::UNKNOWN_SERVER_ERROR
+            )
+        )
+    }
+}
+
 /// What the operator can do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Remedy {
