@@ -96,7 +96,6 @@ impl FromArgMatches for InitArgs {
 }
 
 /// `init_with` without flags.
-#[expect(clippy::future_not_send, reason = "the future of init is not Send")]
 pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     init_with(args, &InitFlags::default()).await
 }
@@ -105,7 +104,6 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
 ///
 /// # Errors
 /// See [`InitError`].
-#[expect(clippy::future_not_send, reason = "the future of init is not Send")]
 pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
     let flags = flags.clone();
     let args = setup::InitArgs {

@@ -111,7 +111,7 @@ impl InitError {
 ///
 /// # Errors
 /// See [`InitError`].
-#[boxed(?Send)]
+#[boxed]
 pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     let mut request = request(args)?;
     if args.pair.is_some() && request.mirrors.len() > 1 {

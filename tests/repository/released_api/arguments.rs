@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use truemirror::cli::init::{InitArgs, InitFlags, init, init_with};
 use truemirror::config::Security;
 use truemirror::domain::partition::Reading;
 use truemirror::domain::shard::Shard;
@@ -42,3 +43,11 @@ fn the_type_of_an_argument_is_inferred(
     reading.block("corrupt", "damaged".into());
     shard.apply(0, record.into());
 }
+
+/// `caller.rs.in` only awaits these futures. A caller may also spawn them.
+const _: fn(&InitArgs, &InitFlags) = |args, flags| {
+    fn is_send(_: impl Send) {}
+
+    is_send(init(args));
+    is_send(init_with(args, flags));
+};
