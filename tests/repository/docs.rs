@@ -481,9 +481,9 @@ fn every_reason_is_one_that_the_program_gives() {
         .iter()
         .flat_map(|folder| files(folder, &[".rs"]));
     let owners: String = owners.map(|name| read(&name)).collect();
-    // The label is the first argument of `fail` or `block`, or stands in front of its reason.
+    // The label is the first argument of `fail` or `block_for`, or stands in front of its reason.
     let kind = Regex::new(
-        r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Reason::)"#,
+        r#"(?:\bfail\(|\bblock(?:_for)?\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Reason::)"#,
     )
     .unwrap();
     let kinds: BTreeSet<&str> = kind
@@ -506,9 +506,12 @@ fn every_reason_is_one_that_the_program_gives() {
     let codes: BTreeSet<_> = Code::ALL.iter().map(|code| code.name()).collect();
     assert_eq!(lines("#### ").collect::<BTreeSet<_>>(), codes);
     assert_eq!(lines("- Remedy: ").count(), codes.len());
+    // The tests of the type `Reason` use codes as examples.
+    sources.retain(|name| !name.contains("domain/reasons/"));
+    let givers: String = sources.iter().map(|name| read(name)).collect();
     for code in Code::ALL {
         assert!(
-            source.contains(&format!("Code::{code:?}")),
+            givers.contains(&format!("Code::{code:?}")),
             "no reason has {code:?}"
         );
     }
