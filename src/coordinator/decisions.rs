@@ -37,8 +37,9 @@ pub struct FillTopic {
 /// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
 /// process coordinates the mirror.
 ///
-/// An actor responds only while it has the lease, and after its appends. So a response, also to a
-/// mere read, "gives the right" to act: this process was the coordinator at that moment.
+/// An actor decides only while it has the lease, and responds after its appends. So a response,
+/// also to a mere read, "gives the right" to act: this process was the coordinator when the actor
+/// decided.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*

@@ -23,7 +23,7 @@ use super::events::{Effect, Effects, Event, Ready, TopicWork};
 /// How long a topic stays FAILED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
-    /// Until an operator recovers it.
+    /// Until an operator recovers it, or a source topic that seemed deleted is accepted again.
     Permanent,
     /// Until a later round finds the cause gone.
     Temporary,
