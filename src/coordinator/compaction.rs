@@ -46,8 +46,8 @@ impl Earlier<'_> {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::records::compaction::Compaction;
     use truemirror_domain::shard::{Draft, Shard};
+    use truemirror_domain::state_topic::compaction::Compaction;
     use truemirror_domain::state_topic::notes::Note;
 
     use super::*;

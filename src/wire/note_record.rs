@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use truemirror_domain::access::quotas::QuotaValue;
-use truemirror_domain::records::compaction::Compaction;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
 use truemirror_domain::state_topic::short_id::ShortId;

@@ -6,57 +6,10 @@
 //! change it is *closed*: it has the ends of the source's partitions at that time.
 
 use super::align::CommonRecords;
-use crate::side::BySide;
-use crate::state_topic::group_records::OffsetsByPartition;
-use crate::state_topic::short_id::ShortId;
-use crate::types::TopicId;
+use crate::state_topic::compaction::Compaction;
 
 /// The bound of a topic that is still compacted.
 pub const ALL_OFFSETS: i64 = i64::MAX;
-
-/// The note of a topic that is or was compacted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compaction {
-    pub ids: BySide<ShortId>,
-    /// The ends of the partitions when the compaction ended. Empty while the note is open.
-    pub ends: OffsetsByPartition,
-}
-
-impl Compaction {
-    /// The note of a topic that is compacted now.
-    pub fn open(ids: BySide<TopicId>) -> Self {
-        Self::closed(OffsetsByPartition::new(), ids)
-    }
-
-    /// The note of a topic whose compaction has ended when its partitions had these `ends`.
-    pub fn closed(ends: OffsetsByPartition, ids: BySide<TopicId>) -> Self {
-        Self {
-            ids: ids.map(ShortId::from),
-            ends,
-        }
-    }
-
-    pub fn is_open(&self) -> bool {
-        self.ends.is_empty()
-    }
-
-    /// True if the note names one of these topics, in either role. One is enough: a log keeps its
-    /// holes when the other topic is created again.
-    pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
-        let noted = [self.ids.source, self.ids.destination];
-        let is_noted = |id: TopicId| !id.is_zero() && noted.contains(&id.into());
-        is_noted(ids.source) || is_noted(ids.destination)
-    }
-
-    /// The end of the compacted offsets of a partition. `None` while the note is open.
-    fn end(&self, partition: i32) -> Option<i64> {
-        if self.is_open() {
-            return None;
-        }
-        // A partition that was added after the change has no end in the note.
-        Some(self.ends.get(&partition).copied().unwrap_or(0))
-    }
-}
 
 /// The notes about the compaction of one topic, from the state topics of both clusters.
 #[derive(Clone, Debug, Default)]
@@ -92,7 +45,9 @@ impl CompactionNotes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::side::BySide;
     use crate::state_topic::turn::{Author, AuthoredTurn, History};
+    use crate::types::TopicId;
 
     const A: TopicId = TopicId([1; 16]);
     const B: TopicId = TopicId([2; 16]);

@@ -1,6 +1,7 @@
 //! The content of the state topic. Must not know its encoding.
 
 pub mod commands;
+pub mod compaction;
 pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;

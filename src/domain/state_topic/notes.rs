@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::compaction::Compaction;
 use super::group_records::OffsetsByPartition;
 use super::late_start::LateStart;
 use crate::access::quotas::QuotaValue;
-use crate::records::compaction::Compaction;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_coordinator::compaction_notes;
-use truemirror_domain::records::compaction::{Compaction, CompactionNotes};
+use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::offsets::OffsetKind;
