@@ -84,9 +84,14 @@ mod long {
         })
         .await;
 
-        let originals = read_all(&source.direct_bootstrap(), "orders", "read_committed").await;
+        let mut expected = read_all(&source.direct_bootstrap(), "orders", "read_committed").await;
+        expected.retain(|line| {
+            (12..20).any(|offset| line.starts_with(&format!("0: offset {offset},")))
+        });
+        assert_eq!(expected.len(), 8);
+
         let copied = read_all(&copies, "eu.orders", "read_committed").await;
-        assert_eq!(copied, originals[12..]);
+        assert_eq!(copied, expected);
 
         process::kill_and_reap(&mut program);
         process::kill_and_reap(&mut kdc);
