@@ -174,9 +174,9 @@ impl MirrorBuilder<'_> {
 
         Ok(MirrorContext {
             mirror: name.into(),
+            source_contact: Arc::new(Contact::of(name, &source)),
             source,
             destination,
-            source_contact: Arc::new(Contact::new(name, Side::Source)),
             destination_contact: Arc::new(Contact::new(name, Side::Destination)),
             source_cluster_id: mirror.source.cluster_id.as_deref().map(Arc::from),
             topics,

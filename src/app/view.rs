@@ -164,20 +164,20 @@ impl View {
 
     /// A cluster that has never answered is silent for the `uptime` of the process.
     fn set_cluster_gauges(&self, metrics: &Metrics, uptime: Duration) {
-        let silent_seconds =
-            |contact: ContactView| contact.since_last_answer.unwrap_or(uptime).as_secs_f64();
+        let silent_seconds = |since: Option<Duration>| since.unwrap_or(uptime).as_secs_f64();
         let mirrors = self.mirrors();
         let destination = destination_view(&mirrors);
         metrics
             .destination_last_contact_seconds
-            .set(silent_seconds(destination));
+            .set(silent_seconds(destination.since_last_answer));
 
         for mirror in mirrors.iter() {
             let labels = [&*mirror.configured.name];
             let last_contact = metrics
                 .source_last_contact_seconds
                 .with_label_values(&labels);
-            last_contact.set(silent_seconds(mirror.source_contact.view()));
+            // The alert must also fire for a source that lives, but admits no login.
+            last_contact.set(silent_seconds(mirror.source_contact.since_last_response()));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
             stop_estimate.set(mirror.forecaster.stop_time().silent.as_secs_f64());
         }

@@ -13,7 +13,7 @@ use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::admin::describe_cluster;
 use truemirror_kafka::admin::permissions::{ALTER, lacks};
-use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Lane, PartitionMetadata, TopicMetadata, Topics};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::source_topics::is_same;
@@ -97,7 +97,7 @@ pub(super) fn leadership(partition: &PartitionMetadata) -> Leadership {
 /// The connection to the destination's controller. With ZooKeeper no other broker takes a
 /// reassignment.
 pub(super) async fn connect_to_controller(context: &MirrorContext) -> Result<Connection, String> {
-    let connection = context.destination.controller().await;
+    let connection = context.destination.controller_for(Lane::Control).await;
     connection.map_err(|error| chain(&error).to_string())
 }
 

@@ -9,12 +9,16 @@ use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 
+use super::Cluster;
+use crate::network::sign_of_life::SignOfLife;
+
 /// Whether one cluster answers. All users of the cluster share this value.
 #[derive(Debug)]
 pub struct Contact {
     mirror: String,
     side: Side,
     seen: Mutex<Seen>,
+    sign_of_life: SignOfLife,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +32,8 @@ struct Seen {
 pub struct ContactView {
     /// True if the cluster has answered and no request to it as a whole has failed since.
     pub reachable: bool,
-    /// Time since the last response; `None` before the first one.
+    /// Time since any broker last showed that it lives, even if the login failed or a quota holds
+    /// up our requests; `None` before the first sign.
     pub since_last_answer: Option<Duration>,
     /// Why the cluster cannot be reached.
     pub error: Option<String>,
@@ -41,6 +46,16 @@ impl Contact {
             mirror: mirror.to_owned(),
             side,
             seen: Mutex::default(),
+            sign_of_life: SignOfLife::default(),
+        }
+    }
+
+    /// Like `new`, but also takes the signs of life that only the connections of `cluster` see.
+    #[doc(hidden)]
+    pub fn of(mirror: &str, cluster: &Cluster) -> Self {
+        Self {
+            sign_of_life: cluster.inner.sign_of_life.clone(),
+            ..Self::new(mirror, cluster.side())
         }
     }
 
@@ -86,11 +101,19 @@ impl Contact {
     /// The present state.
     pub fn view(&self) -> ContactView {
         let seen = self.seen();
+        let last_sign = seen.last_answer.max(self.sign_of_life.latest());
         ContactView {
             reachable: seen.error.is_none() && seen.last_answer.is_some(),
-            since_last_answer: seen.last_answer.map(|at| at.elapsed()),
+            since_last_answer: last_sign.map(|at| at.elapsed()),
             error: seen.error.clone(),
         }
+    }
+
+    /// The time since a request of a caller got its response. Unlike `since_last_answer`, it grows
+    /// while a living cluster admits no login.
+    #[doc(hidden)]
+    pub fn since_last_response(&self) -> Option<Duration> {
+        self.seen().last_answer.map(|at| at.elapsed())
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

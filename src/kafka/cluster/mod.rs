@@ -2,6 +2,7 @@
 //! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
 pub mod contact;
+pub mod hindrance;
 pub mod leaders;
 mod silent_brokers;
 pub mod tools;
@@ -32,8 +33,10 @@ use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::dial::Secured;
-use crate::network::pool::{Key, Pool, PoolOptions};
+use crate::network::errors::is_login_failure;
+use crate::network::pool::{Key, Pool, PoolLane, PoolOptions};
 pub use crate::network::pool::{Lane, cluster_id_of};
+use crate::network::sign_of_life::SignOfLife;
 use crate::network::view::View;
 
 /// The shortest time between two refreshes that callers asked for.
@@ -181,6 +184,7 @@ struct ClusterState {
     preferred: Mutex<Option<BrokerId>>,
     /// Another cluster has responded to the last refresh.
     is_replaced: AtomicBool,
+    sign_of_life: SignOfLife,
     tasks: TaskTracker,
 }
 
@@ -248,6 +252,7 @@ impl Cluster {
             refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
+            sign_of_life: options.secured.sign_of_life().unwrap_or_default(),
             tasks,
             options,
         });
@@ -303,13 +308,7 @@ impl Cluster {
     /// # Errors
     /// If the broker is unknown (request a refresh) or cannot be reached.
     pub async fn broker(&self, id: BrokerId, lane: Lane) -> Result<Connection, ConnectError> {
-        let node = self.inner.leaders.borrow().brokers.get(&id).cloned();
-        let Node { address, .. } = node.ok_or(ConnectError::UnknownBroker { id })?;
-        tokio::select! {
-            biased;
-            connection = self.inner.pool.connection(Key::Broker(id, lane), &address) => connection,
-            () = self.inner.until_unlisted(id) => Err(ConnectError::UnknownBroker { id }),
-        }
+        self.inner.broker(id, lane.into()).await
     }
 
     /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries
@@ -320,25 +319,38 @@ impl Cluster {
     /// If no broker can be reached.
     #[truemirror_host::boxed]
     pub async fn any(&self, lane: Lane) -> Result<Connection, ConnectError> {
-        self.inner.any(lane).await
+        self.inner.any(lane.into()).await
     }
 
-    /// Returns a connection to the controller. With ZooKeeper only the controller creates, grows or
-    /// deletes topics. Without ZooKeeper, Metadata names a broker that forwards such requests. If
-    /// that broker cannot be reached, another one may forward them too.
+    /// Returns a connection to the controller for requests that create, grow or delete topics. A
+    /// quota on them mutes it, so it serves no other lane.
     ///
     /// # Errors
     /// See [`ClusterError`].
     pub async fn controller(&self) -> Result<Connection, ClusterError> {
+        self.controller_on(PoolLane::Mutations).await
+    }
+
+    /// Returns a connection to the controller for requests that no mutation quota may hold up.
+    #[doc(hidden)]
+    pub async fn controller_for(&self, lane: Lane) -> Result<Connection, ClusterError> {
+        self.controller_on(lane.into()).await
+    }
+
+    /// With ZooKeeper only the controller changes topics and replicas. Without ZooKeeper, Metadata
+    /// names a broker that forwards such requests. If that broker cannot be reached, another one
+    /// may forward them too.
+    #[truemirror_host::boxed]
+    async fn controller_on(&self, lane: PoolLane) -> Result<Connection, ClusterError> {
         let brokers_only = Topics::Named(Vec::new());
         if let Some(controller) = self.refresh(brokers_only).await?.controller
-            && let Ok(connection) = self.broker(controller, Lane::Control).await
+            && let Ok(connection) = self.inner.broker(controller, lane).await
         {
             return Ok(connection);
         }
 
         let side = self.side();
-        let connection = self.any(Lane::Control).await;
+        let connection = self.inner.any(lane).await;
         connection.map_err(|source| ClusterError::Connect { side, source })
     }
 
@@ -418,7 +430,17 @@ impl ClusterState {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn any(&self, lane: Lane) -> Result<Connection, ConnectError> {
+    async fn broker(&self, id: BrokerId, lane: PoolLane) -> Result<Connection, ConnectError> {
+        let node = self.leaders.borrow().brokers.get(&id).cloned();
+        let Node { address, .. } = node.ok_or(ConnectError::UnknownBroker { id })?;
+        tokio::select! {
+            biased;
+            connection = self.pool.connection(Key::Broker(id, lane), &address) => connection,
+            () = self.until_unlisted(id) => Err(ConnectError::UnknownBroker { id }),
+        }
+    }
+
+    async fn any(&self, lane: PoolLane) -> Result<Connection, ConnectError> {
         let mut known: Vec<(Key, Address)> = {
             let brokers = &self.leaders.borrow().brokers;
             let nodes = brokers.iter();
@@ -456,10 +478,12 @@ impl ClusterState {
         let mut attempts = futures::stream::iter(candidates)
             .map(|(key, address)| async move { self.pool.connection(key, &address).await })
             .buffer_unordered(TRIED_AT_ONCE);
-        let mut last_error = None;
+        let mut last_error: Option<Box<ConnectError>> = None;
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connection) => return Ok(connection),
+                // A broker that lives says more about the cluster than one that is down.
+                Err(_) if last_error.as_deref().is_some_and(is_login_failure) => {}
                 Err(error) => last_error = Some(Box::new(error)),
             }
         }
@@ -484,7 +508,7 @@ impl ClusterState {
         let mut tries = 0;
         loop {
             tries += 1;
-            let connection = self.any(Lane::Control).await;
+            let connection = self.any(Lane::Control.into()).await;
             let connection = connection.map_err(|source| self.note_connect_error(source))?;
 
             let (connection, response) = self
@@ -594,7 +618,8 @@ impl ClusterState {
     }
 }
 
-/// Refreshes metadata when a caller requests it, and when it is old.
+/// Refreshes metadata when a caller requests it, and when it is old. Also watches muted
+/// connections.
 async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     let work = async {
         loop {
@@ -622,5 +647,6 @@ async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = work => {}
+        () = inner.take_pulse_while_muted() => {}
     }
 }

@@ -62,7 +62,7 @@ impl ClusterState {
             for (place, (id, node)) in (0..FURTHER_BROKERS).zip(brokers) {
                 requests.push(async move {
                     sleep(NEXT_BROKER_DELAY * place).await;
-                    let key = Key::Broker(id, Lane::Control);
+                    let key = Key::Broker(id, Lane::Control.into());
                     let connection = self.pool.connection(key, &node.address).await.ok()?;
                     let response = connection.call(request, limit).await.ok()?;
                     *self.preferred() = Some(id);

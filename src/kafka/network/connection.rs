@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -409,6 +409,11 @@ impl Connection {
     pub fn throttled_until(&self) -> Option<Instant> {
         let until = self.handle.link.state().throttled_until;
         until.filter(|until| *until > Instant::now())
+    }
+
+    /// From now on `notify` gets a notification whenever the broker asks for a pause.
+    pub(crate) fn notify_of_pauses(&self, notify: &Arc<Notify>) {
+        self.handle.link.state().on_throttle = Some(Arc::clone(notify));
     }
 
     /// The number and the sum of the pauses that the broker has asked for on this connection.

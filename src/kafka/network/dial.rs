@@ -15,8 +15,10 @@ use crate::network::connect::{
     Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector,
 };
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
+use crate::network::login::held_up::HeldUpLogin;
 use crate::network::login::{Login, log_in};
 use crate::network::read_ahead::ReadAhead;
+use crate::network::sign_of_life::SignOfLife;
 use crate::network::view::View;
 
 /// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees
@@ -111,6 +113,16 @@ impl Secured {
     /// True if connections have no login.
     pub(crate) const fn has_no_login(&self) -> bool {
         self.login.is_none()
+    }
+
+    /// The last login that was held up, unless another one has succeeded since.
+    pub(crate) fn held_up_login(&self) -> Option<HeldUpLogin> {
+        self.login.as_ref()?.held_up.last()
+    }
+
+    /// The value in which the logins note that a broker lives; `None` without a login.
+    pub(crate) fn sign_of_life(&self) -> Option<SignOfLife> {
+        Some(self.login.as_ref()?.held_up.sign_of_life.clone())
     }
 
     /// The connector that puts TLS over `tcp`, if TLS is configured.

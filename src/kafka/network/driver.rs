@@ -79,6 +79,8 @@ pub(super) struct LinkState {
     pub(super) next_correlation_id: i32,
     pub(super) throttled_until: Option<Instant>,
     pub(super) throttling: Throttling,
+    /// Gets a notification for each pause.
+    pub(super) on_throttle: Option<Arc<Notify>>,
 }
 
 /// The state that the handles and the task of a connection share.
@@ -172,6 +174,9 @@ impl Link {
         state.throttled_until = Some(until);
         state.throttling.count += 1;
         state.throttling.total += pause;
+        if let Some(on_throttle) = &state.on_throttle {
+            on_throttle.notify_one();
+        }
     }
 
     /// Waits until the pause is over.

@@ -278,7 +278,7 @@ pub enum ConnectError {
     Nobody {
         /// The number of addresses that were tried.
         tried: usize,
-        /// The error of the last try.
+        /// The error of the first login that failed, or else of the last try.
         #[source]
         last: Option<Box<Self>>,
     },
@@ -297,6 +297,16 @@ pub fn is_connection_refused(error: &ConnectError) -> bool {
     }
 }
 
+/// True if a broker has named its versions, and the login has then failed for another reason than
+/// the broker's silence.
+pub fn is_login_failure(error: &ConnectError) -> bool {
+    match error {
+        ConnectError::Login { source, .. } => !source.is_unanswered(),
+        ConnectError::Nobody { last, .. } => last.as_deref().is_some_and(is_login_failure),
+        _ => false,
+    }
+}
+
 /// Why a login failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -307,6 +317,17 @@ pub enum LoginError {
     /// There is no token for the login.
     #[error("cannot get a token for the login")]
     Token(#[source] Arc<TokenError>),
+    /// No KDC answers, and no earlier ticket is valid.
+    #[error(
+        "GSSAPI login as {principal} failed: no KDC responds over TCP ({failures}): bring one \
+         back, or name another one in krb5.conf or kerberos_kdcs"
+    )]
+    NoKdc {
+        /// Our principal.
+        principal: String,
+        /// Each KDC with its error.
+        failures: String,
+    },
     /// The listener does not ask for a login.
     #[error(
         "the listener there does not ask for a login: set protocol to the same without SASL_, or \
@@ -367,6 +388,11 @@ pub enum LoginError {
 }
 
 impl LoginError {
+    /// True if the broker itself has not answered.
+    pub(crate) const fn is_unanswered(&self) -> bool {
+        matches!(self, Self::Request(_))
+    }
+
     /// True if another try at the same broker with the same secret would fail again.
     pub(crate) fn is_refusal(&self) -> bool {
         self.blames_secret() || matches!(self, Self::NotAsked | Self::Mechanism { .. })

@@ -11,4 +11,5 @@ pub mod login;
 pub mod peer;
 pub(crate) mod pool;
 mod read_ahead;
+pub(crate) mod sign_of_life;
 pub mod view;

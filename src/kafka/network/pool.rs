@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use rustc_hash::FxHashMap;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -54,13 +55,38 @@ pub enum Lane {
     Heartbeat,
 }
 
+/// The lanes that callers name, and those that only the cluster itself chooses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum PoolLane {
+    Named(Lane),
+    /// CreateTopics, CreatePartitions and DeleteTopics. Under a `controller_mutation_rate` a broker
+    /// mutes their connection, often for a minute.
+    Mutations,
+    /// Questions whether the cluster lives, while another connection is muted.
+    Pulse,
+}
+
+impl From<Lane> for PoolLane {
+    fn from(lane: Lane) -> Self {
+        Self::Named(lane)
+    }
+}
+
 /// The target of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Key {
     /// A broker that metadata names.
-    Broker(BrokerId, Lane),
+    Broker(BrokerId, PoolLane),
     /// The bootstrap server at this position in the configuration.
-    Bootstrap(usize, Lane),
+    Bootstrap(usize, PoolLane),
+}
+
+impl Key {
+    pub(crate) const fn lane(self) -> PoolLane {
+        match self {
+            Self::Broker(_, lane) | Self::Bootstrap(_, lane) => lane,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -155,6 +181,8 @@ pub(crate) struct Pool {
     connector: Arc<dyn Connect>,
     options: PoolOptions,
     tasks: TaskTracker,
+    /// A broker has asked for a pause on one of the connections.
+    throttled: Arc<Notify>,
 }
 
 impl Pool {
@@ -168,6 +196,7 @@ impl Pool {
             connector,
             options,
             tasks,
+            throttled: Arc::default(),
         }
     }
 
@@ -243,6 +272,7 @@ impl Pool {
             .await?;
 
         self.check_cluster_id(&connection, address).await?;
+        connection.notify_of_pauses(&self.throttled);
         Ok(connection)
     }
 
@@ -303,6 +333,19 @@ impl Pool {
                     .usable()
                     .is_some_and(|connection| connection.waited() > limit)
         })
+    }
+
+    /// The open connections from which a broker reads nothing now, because of a quota.
+    pub(crate) fn muted(&self) -> Vec<Key> {
+        let pause_end = |slot: &Slot| slot.usable()?.throttled_until();
+        let slots = self.slots();
+        let muted = slots.iter().filter(|(_, slot)| pause_end(slot).is_some());
+        muted.map(|(key, _)| *key).collect()
+    }
+
+    /// Ends if a broker has asked for a pause since the last call.
+    pub(crate) async fn until_throttled(&self) {
+        self.throttled.notified().await;
     }
 
     /// Closes every connection.

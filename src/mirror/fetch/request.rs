@@ -146,8 +146,7 @@ impl Request {
 /// Tries all brokers of a cluster that has been silent for longer than `max_silence`. Operators and
 /// a stop then know of a dead source before the next listing of its topics.
 async fn check_reachable(cluster: &Cluster, contact: &Contact, max_silence: Duration) {
-    let health = contact.view();
-    if health.reachable && health.since_last_answer > Some(max_silence) {
+    if contact.view().reachable && contact.since_last_response() > Some(max_silence) {
         match cluster.refresh(Topics::Named(Vec::new())).await {
             Ok(_) => contact.answered(),
             Err(error) => contact.failed(&error),

@@ -1,5 +1,6 @@
 //! The Kafka client against fake brokers.
 
+mod hindrances;
 mod membership;
 mod reader;
 mod requests;

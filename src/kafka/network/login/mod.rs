@@ -7,6 +7,7 @@
 
 mod cloud;
 pub mod endpoint_guard;
+pub(crate) mod held_up;
 mod http;
 mod kerberos;
 mod oauth;
@@ -15,6 +16,7 @@ mod token_command;
 mod token_response;
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +34,7 @@ use truemirror_wire::api::sasl::{
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::sasl::{Mechanism, ScramClient, ScramHash, oauthbearer, plain};
 
+use self::held_up::{HeldUpLogin, HeldUpLogins};
 use self::kerberos::Kerberos;
 use self::oauth::TokenSource;
 use self::refusals::Refusals;
@@ -43,6 +46,9 @@ use crate::record_format::printable;
 /// time tries a secret that no broker has accepted yet. The wait has a limit, so that a broker that
 /// does not answer delays only its own logins.
 const FIRST_LOGIN_LIMIT: Duration = Duration::from_secs(2);
+
+/// A login that waits longer for its secret counts as held up.
+const SLOW_SECRET: Duration = Duration::from_millis(250);
 
 /// Brokers refuse to renew a login within a second (`SaslServerAuthenticator`,
 /// MIN_REAUTH_INTERVAL_ONE_SECOND_NANOS).
@@ -64,6 +70,7 @@ pub struct Login {
     refusals: Mutex<Refusals>,
     /// The login that has this lock tries a secret that no broker has accepted yet.
     first_login: tokio::sync::Mutex<()>,
+    pub(crate) held_up: HeldUpLogins,
 }
 
 /// How we prove who we are.
@@ -162,6 +169,7 @@ impl Login {
             method,
             refusals: Mutex::default(),
             first_login: tokio::sync::Mutex::default(),
+            held_up: HeldUpLogins::default(),
         }
     }
 
@@ -255,6 +263,57 @@ impl Login {
                 Ok(String::new().into())
             }
         }
+    }
+
+    /// Who gives the secret, in words.
+    fn secret_origin(&self) -> String {
+        match &self.method {
+            Method::Kerberos(kerberos) => kerberos.kdcs_in_words(),
+            Method::Secret(login) => match &login.secrets {
+                Secrets::Token(tokens) => tokens.origin_in_words(),
+                Secrets::Stored(_) => "the file with the secret".to_owned(),
+            },
+        }
+    }
+
+    /// Logs in at a broker that has just named its versions. A slow or failed login is noted, so
+    /// that nobody takes the cluster for silent. Returns how long the session lasts.
+    async fn begin_session(
+        &self,
+        connection: &Connection,
+        timeout: Duration,
+    ) -> Result<Option<Duration>, LoginError> {
+        let broker = connection.peer();
+        let answered_at = Instant::now();
+        let note = |cause| {
+            self.held_up.note(HeldUpLogin {
+                broker: broker.to_owned(),
+                answered_at,
+                cause,
+            });
+        };
+
+        // Many callers give up before a KDC or a token endpoint has had its time, so the wait is
+        // noted before its end.
+        let mut getting_secret = pin!(self.secret(broker));
+        let secret = match tokio::time::timeout(SLOW_SECRET, &mut getting_secret).await {
+            Ok(secret) => secret,
+            Err(_) => {
+                note(format!("truemirror waits for {}", self.secret_origin()));
+                getting_secret.await
+            }
+        };
+
+        let outcome = match secret {
+            Ok(secret) => self.log_in(connection, secret, timeout).await,
+            Err(error) => Err(error),
+        };
+        match &outcome {
+            Ok(_) => self.held_up.note_success(),
+            Err(error) if error.is_unanswered() => {}
+            Err(error) => note(chain(error).to_string()),
+        }
+        outcome
     }
 
     async fn exchange(
@@ -433,8 +492,7 @@ pub(crate) async fn log_in(
     timeout: Duration,
     tasks: &tokio_util::task::TaskTracker,
 ) -> Result<(), LoginError> {
-    let secret = login.secret(connection.peer()).await?;
-    if let Some(lifetime) = login.log_in(connection, secret, timeout).await? {
+    if let Some(lifetime) = login.begin_session(connection, timeout).await? {
         let renewal = renew(Arc::clone(login), connection.downgrade(), lifetime, timeout);
         tasks.spawn(renewal);
     }

@@ -17,7 +17,7 @@ use truemirror_security::{Secret, read_secret};
 use zeroize::Zeroizing;
 
 use super::cloud::Cloud;
-use super::http::{FORM, HttpClient, encoded, failed, form};
+use super::http::{FORM, HttpClient, encoded, failed, form, host_of, parse_url};
 use super::refusals::PAUSES;
 use super::token_command;
 use super::token_response::read_token;
@@ -158,6 +158,20 @@ impl TokenSource {
                 };
                 Err(error)
             }
+        }
+    }
+
+    /// The origin of the tokens, in words. They have no part of a URL that can hold a secret.
+    pub(super) fn origin_in_words(&self) -> String {
+        match &self.origin {
+            TokenSupplier::Endpoint(endpoint) => {
+                let url = parse_url(&endpoint.client.token_url).unwrap_or_default();
+                format!("the token endpoint {}", host_of(&url))
+            }
+            TokenSupplier::Command(command) => {
+                format!("the command {}", command.first().map_or("", String::as_str))
+            }
+            TokenSupplier::Cloud(_) => "the credentials of the cloud".to_owned(),
         }
     }
 

@@ -2,14 +2,19 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use truemirror_config::{decode, read_limited};
 
 pub(super) const LARGEST_BYTES: usize = 1 << 20;
+
+/// After this time the next KDC gets the message too, as with MIT's library.
+const NEXT_KDC_DELAY: Duration = Duration::from_secs(1);
 
 /// The KDCs in the files of `KRB5_CONFIG`. Blocks while the file system does.
 pub(super) fn configured(realm: &str) -> Vec<String> {
@@ -44,23 +49,73 @@ fn listed(text: &str, realm: &str) -> Vec<String> {
     kdcs
 }
 
-/// The response of the first KDC that gives one within `limit`.
-pub(super) async fn ask(
-    kdcs: &[String],
-    message: &[u8],
+/// Asks the KDCs of one realm, and remembers which one answers.
+pub(super) struct Kdcs {
+    /// The time limit of one KDC.
     limit: Duration,
-) -> Result<Vec<u8>, String> {
-    let mut failure = "krb5.conf names no KDC for this realm: correct the realm, or set \
-                       KRB5_CONFIG or kerberos_kdcs"
-        .to_owned();
-    for kdc in kdcs {
-        let outcome = timeout(limit, exchange(kdc, message)).await;
-        match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(response) => return Ok(response),
-            Err(error) => failure = format!("the KDC {kdc} does not respond over TCP: {error}"),
+    /// The KDCs of the last message. The last one that has answered comes first.
+    order: Mutex<Vec<String>>,
+}
+
+impl Kdcs {
+    pub(super) fn new(limit: Duration) -> Self {
+        Self {
+            limit,
+            order: Mutex::default(),
         }
     }
-    Err(failure)
+
+    /// The KDCs of the last message, in the order in which they are asked.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.order().clone()
+    }
+
+    /// The first response of any of `listed`. The error names each KDC with its failure.
+    pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Vec<u8>, String> {
+        let preferred = self.order().first().cloned();
+        let kdcs = self.put_first(preferred.as_ref(), listed);
+
+        let mut unasked = kdcs.iter();
+        let mut asked = FuturesUnordered::new();
+        let mut failures = Vec::new();
+        loop {
+            if let Some(kdc) = unasked.next() {
+                asked.push(async move {
+                    let outcome = timeout(self.limit, exchange(kdc, message)).await;
+                    (
+                        kdc,
+                        outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
+                    )
+                });
+            }
+
+            let ended = tokio::select! {
+                biased;
+                ended = asked.next() => ended,
+                () = sleep(NEXT_KDC_DELAY) => continue,
+            };
+            match ended {
+                Some((kdc, Ok(response))) => {
+                    self.put_first(Some(kdc), listed);
+                    return Ok(response);
+                }
+                Some((kdc, Err(error))) => failures.push(format!("{kdc}: {error}")),
+                None => return Err(failures.join("; ")),
+            }
+        }
+    }
+
+    /// Stores and returns the order of `listed` in which `first` leads.
+    fn put_first(&self, first: Option<&String>, listed: &[String]) -> Vec<String> {
+        let mut order = listed.to_vec();
+        order.sort_by_key(|kdc| Some(kdc) != first);
+        self.order().clone_from(&order);
+        order
+    }
+
+    fn order(&self) -> MutexGuard<'_, Vec<String>> {
+        self.order.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 async fn exchange(kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
@@ -88,7 +143,54 @@ async fn exchange(kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    async fn listener() -> (TcpListener, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        (listener, address)
+    }
+
+    /// Answers each message of one byte with the same message.
+    async fn echo(listener: TcpListener) {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut frame = [0; 5];
+            stream.read_exact(&mut frame).await.unwrap();
+            stream.write_all(&frame).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_next_kdc_is_asked_beside_a_silent_one_and_then_comes_first() {
+        let (_silent, first) = listener().await;
+        let (living, second) = listener().await;
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(echo(living));
+        let listed = [first.clone(), second.clone()];
+
+        let kdcs = Kdcs::new(Duration::from_secs(3_600));
+        for _ in 0..2 {
+            let response = timeout(Duration::from_secs(300), kdcs.ask(&listed, b"?")).await;
+            assert_eq!(response, Ok(Ok(b"?".to_vec())));
+            assert_eq!(kdcs.names(), [second.as_str(), first.as_str()]);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_error_names_each_kdc() {
+        let (_silent, first) = listener().await;
+        let (_also_silent, second) = listener().await;
+
+        let kdcs = Kdcs::new(Duration::from_millis(10));
+        let error = kdcs.ask(&[first.clone(), second.clone()], b"?").await;
+        assert_eq!(
+            error,
+            Err(format!("{first}: timed out; {second}: timed out"))
+        );
+    }
 
     #[test]
     fn only_the_kdcs_of_the_realm_are_taken() {

@@ -6,14 +6,27 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::messages::Ticket;
+use crate::network::login::refusals::PAUSES;
+
+/// The pause after no KDC has answered. Such a request cannot lock the principal.
+const SILENCE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Why there is no ticket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum NoTicket {
+    /// No KDC has answered. The text names each KDC with its error.
+    KdcsSilent(String),
+    /// A file cannot be used, or a KDC has refused. The text has the remedy.
+    Other(String),
+}
 
 /// What the KDC has answered for one service.
 #[derive(Default)]
 pub(super) struct KeptTicket {
     issued: Option<Issued>,
     last_failure: Option<Failure>,
-    /// The number of failed requests since the last ticket.
-    failures: u32,
+    /// The number of requests since the last ticket that failed for another reason than silence.
+    refusals: u32,
 }
 
 struct Issued {
@@ -23,35 +36,44 @@ struct Issued {
 }
 
 struct Failure {
-    reason: String,
+    reason: NoTicket,
     /// A KDC can lock a principal after many refusals, so a pause follows each failure.
     pause_end: Instant,
 }
 
 impl KeptTicket {
-    pub(super) fn new(ticket: Ticket, requested_at: Instant) -> Self {
-        Self {
-            issued: Some(Issued {
-                ticket,
-                requested_at,
-            }),
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn ticket(&self) -> Option<&Ticket> {
-        self.issued.as_ref().map(|issued| &issued.ticket)
-    }
-
-    /// Notes a failed request. `pause` gives the pause for the number of failures in a row.
-    pub(super) fn fail(
+    /// Takes the outcome of a request. `jitter` is a random number from 0 to 1 that spreads the
+    /// pauses.
+    pub(super) fn take(
         &mut self,
-        reason: String,
+        outcome: Result<Ticket, NoTicket>,
+        requested_at: Instant,
         now: Instant,
-        pause: impl FnOnce(u32) -> Duration,
+        jitter: f64,
     ) {
-        self.failures = self.failures.saturating_add(1);
-        let pause_end = now + pause(self.failures);
+        let reason = match outcome {
+            Ok(ticket) => {
+                let issued = Issued {
+                    ticket,
+                    requested_at,
+                };
+                *self = Self {
+                    issued: Some(issued),
+                    ..Self::default()
+                };
+                return;
+            }
+            Err(reason) => reason,
+        };
+
+        let pause = match reason {
+            NoTicket::KdcsSilent(_) => SILENCE_PAUSE,
+            NoTicket::Other(_) => {
+                self.refusals = self.refusals.saturating_add(1);
+                PAUSES.pause(self.refusals, jitter)
+            }
+        };
+        let pause_end = now + pause;
         self.last_failure = Some(Failure { reason, pause_end });
     }
 
@@ -69,18 +91,21 @@ impl KeptTicket {
         !is_fresh && !is_paused
     }
 
-    /// Why no login is possible. A failed renewal is no obstacle while the old ticket is valid.
-    pub(super) fn obstacle(&self, now: Instant) -> Option<&str> {
-        let is_valid = self
-            .issued
-            .as_ref()
-            .is_some_and(|issued| issued.age(now) < issued.ticket.lifetime);
-        if is_valid {
-            return None;
+    /// The ticket while it is valid, also after a failed renewal.
+    pub(super) fn ticket(&self, now: Instant) -> Result<&Ticket, NoTicket> {
+        if let Some(issued) = &self.issued
+            && issued.age(now) < issued.ticket.lifetime
+        {
+            return Ok(&issued.ticket);
         }
-        self.last_failure
-            .as_ref()
-            .map(|failure| failure.reason.as_str())
+
+        Err(match &self.last_failure {
+            Some(failure) => failure.reason.clone(),
+            None => NoTicket::Other(
+                "the ticket has ended, or the broker has refused it on another connection"
+                    .to_owned(),
+            ),
+        })
     }
 }
 

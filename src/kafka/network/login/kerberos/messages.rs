@@ -442,8 +442,12 @@ impl TicketRequest {
             ));
         }
 
+        // `auth_time` is that of the ticket-granting ticket, which can be hours old. A KDC leaves
+        // out `start_time` if both are equal (RFC 4120, 5.3).
+        let start_time = part.start_time.0.map_or(part.auth_time.0, |time| time.0);
         let end_time = OffsetDateTime::try_from(part.end_time.0.0)?;
-        let lifetime = end_time - OffsetDateTime::try_from(part.auth_time.0.0)?;
+        let lifetime = end_time - OffsetDateTime::try_from(start_time.0)?;
+
         let EncryptionKey {
             key_type,
             key_value,

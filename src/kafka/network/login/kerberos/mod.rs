@@ -1,6 +1,7 @@
-//! Gets Kerberos tickets with a keytab, and keeps the ticket for each host for half of its
-//! lifetime. Must not connect to brokers.
+//! Keeps the Kerberos ticket of each broker, renews it in the background after half of its
+//! lifetime, and logs in with it. Must not connect to brokers.
 
+mod issuer;
 mod kdc;
 mod kept_ticket;
 mod keytab;
@@ -9,60 +10,65 @@ mod messages;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use truemirror_config::{Keytab, read_limited};
+use truemirror_config::Keytab;
 use truemirror_host::wall_clock;
 use truemirror_wire::api::sasl::SaslAuthenticateResponse;
 
-use self::kept_ticket::KeptTicket;
-use self::messages::{Key, MessageError, Ticket, TicketRequest};
-use super::refusals::PAUSES;
+use self::issuer::Issuer;
+use self::kept_ticket::{KeptTicket, NoTicket};
+use self::messages::{MessageError, Ticket};
 use super::{Exchange, LoginError};
 
 pub(super) const MECHANISM: &str = "GSSAPI";
 
 pub(super) struct Kerberos {
-    principal: String,
-    keytab: Keytab,
-    timeout: Duration,
-    /// The tickets by service. The lock is held during a request, so logins share that request.
-    tickets: tokio::sync::Mutex<BTreeMap<String, KeptTicket>>,
+    issuer: Arc<Issuer>,
+    /// By the principal of the broker.
+    services: Mutex<BTreeMap<String, Service>>,
 }
 
-/// What a request for a ticket needs from files.
-struct Credentials {
-    /// The principal without its realm.
-    name: String,
-    realm: String,
-    key: Key,
-    kdcs: Vec<String>,
+/// The ticket for one host, and the last request for it.
+#[derive(Default)]
+struct Service {
+    kept: Arc<Mutex<KeptTicket>>,
+    request: Option<Request>,
 }
 
-impl Credentials {
-    /// Blocks while the file system does. The files are read for each ticket, so that a new keytab
-    /// needs no restart.
-    fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
-        let file = settings.file.display();
-        let bytes = read_limited(&settings.file, kdc::LARGEST_BYTES)
-            .map_err(|error| format!("{file} cannot be read: {error}"))?;
-        let (principal, key) =
-            keytab::key_of(&bytes, principal).map_err(|why| format!("{file} {why}"))?;
-        let (name, realm) = principal.rsplit_once('@').unwrap_or_default();
+/// A request has a task of its own, so it goes on when a login gives up or does not wait for it.
+struct Request {
+    ended: CancellationToken,
+    _task: JoinSet<()>,
+}
 
-        let kdcs = if settings.kdcs.is_empty() {
-            kdc::configured(realm)
-        } else {
-            settings.kdcs
-        };
-        Ok(Self {
-            name: name.to_owned(),
-            realm: realm.to_owned(),
-            key,
-            kdcs,
-        })
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Request {
+    fn start(issuer: Arc<Issuer>, service: String, kept: Arc<Mutex<KeptTicket>>) -> Self {
+        let ended = CancellationToken::new();
+        let end = ended.clone().drop_guard();
+
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let requested_at = Instant::now();
+            let outcome = issuer.ticket_for(&service).await;
+            match &outcome {
+                Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket"),
+                Err(reason) => debug!(service, ?reason, "no new Kerberos ticket"),
+            }
+
+            lock(&kept).take(outcome, requested_at, Instant::now(), rand::random());
+            drop(end);
+        });
+        Self { ended, _task: task }
     }
 }
 
@@ -73,78 +79,76 @@ fn service_name(service: &str, broker: &str) -> String {
     format!("{service}/{host}")
 }
 
-/// A nonce of 31 bits, which is the same number for a KDC that reads it with a sign.
-fn random_nonce() -> u32 {
-    rand::random::<u32>() >> 1
-}
-
 impl Kerberos {
     pub(super) fn new(principal: &str, keytab: Keytab, timeout: Duration) -> Self {
         Self {
-            principal: principal.to_owned(),
-            keytab,
-            timeout,
-            tickets: tokio::sync::Mutex::default(),
+            issuer: Arc::new(Issuer::new(principal, keytab, timeout)),
+            services: Mutex::default(),
         }
     }
 
     pub(super) fn failed(&self, why: &str) -> LoginError {
         LoginError::Message(format!(
             "{MECHANISM} login as {} failed: {why}",
-            self.principal
+            self.issuer.principal
         ))
     }
 
-    /// Gets a ticket for `broker` if necessary. An old ticket serves until its end while the KDC
-    /// gives none.
-    #[truemirror_host::boxed]
-    pub(super) async fn prepare(&self, broker: &str) -> Result<(), LoginError> {
-        let service = service_name(&self.keytab.service, broker);
-        let mut tickets = self.tickets.lock().await;
-        let kept = tickets.entry(service.clone()).or_default();
-
-        let now = Instant::now();
-        if kept.needs_request(now) {
-            match self.request_ticket(&service).await {
-                Ok(ticket) => {
-                    debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket");
-                    *kept = KeptTicket::new(ticket, now);
-                }
-                Err(why) => {
-                    let pause = |failures| PAUSES.pause(failures, rand::random());
-                    kept.fail(why, Instant::now(), pause);
-                }
-            }
+    /// The KDCs for which a login without a ticket waits, in words.
+    pub(super) fn kdcs_in_words(&self) -> String {
+        let names = self.issuer.kdcs.names();
+        if names.is_empty() {
+            return "the keytab and krb5.conf".to_owned();
         }
-
-        match kept.obstacle(Instant::now()) {
-            Some(why) => Err(self.failed(why)),
-            None => Ok(()),
-        }
+        format!("the KDC {}", names.join(" or "))
     }
 
-    async fn request_ticket(&self, service: &str) -> Result<Ticket, String> {
-        let settings = self.keytab.clone();
-        let principal = self.principal.clone();
-        let read = tokio::task::spawn_blocking(move || Credentials::read(&principal, settings));
-        let Credentials {
-            name,
-            realm,
-            key,
-            kdcs,
-        } = read.await.map_err(|error| error.to_string())??;
-        let explain = |error: MessageError| error.explain(&format!("{service}@{realm}"));
+    /// Makes sure that there is a ticket for `broker`. Waits for a KDC only if no ticket is valid.
+    #[truemirror_host::boxed]
+    pub(super) async fn prepare(&self, broker: &str) -> Result<(), LoginError> {
+        let service = service_name(&self.issuer.keytab.service, broker);
+        let request_ended = self.request_if_due(&service);
 
-        let request = TicketRequest::initial(&name, &realm, key, wall_clock(), random_nonce())
-            .map_err(explain)?;
-        let reply = kdc::ask(&kdcs, &request.bytes, self.timeout).await?;
-        let granting = request.ticket(&reply).map_err(explain)?;
+        if self.ticket(&service).is_err()
+            && let Some(request_ended) = request_ended
+        {
+            request_ended.cancelled().await;
+        }
+        self.ticket(&service).map(drop)
+    }
 
-        let request =
-            TicketRequest::for_service(service, &realm, granting, wall_clock(), random_nonce())
-                .map_err(explain)?;
-        let reply = kdc::ask(&kdcs, &request.bytes, self.timeout).await?;
-        request.ticket(&reply).map_err(explain)
+    /// Starts a request if one is due and none runs. Returns the end of the last request.
+    fn request_if_due(&self, name: &str) -> Option<CancellationToken> {
+        let mut services = lock(&self.services);
+        let service = services.entry(name.to_owned()).or_default();
+
+        let last_request = service.request.as_ref();
+        let is_idle = last_request.is_none_or(|request| request.ended.is_cancelled());
+        if is_idle && lock(&service.kept).needs_request(Instant::now()) {
+            let issuer = Arc::clone(&self.issuer);
+            let kept = Arc::clone(&service.kept);
+            service.request = Some(Request::start(issuer, name.to_owned(), kept));
+        }
+        service
+            .request
+            .as_ref()
+            .map(|request| request.ended.clone())
+    }
+
+    fn kept(&self, service: &str) -> Arc<Mutex<KeptTicket>> {
+        let mut services = lock(&self.services);
+        Arc::clone(&services.entry(service.to_owned()).or_default().kept)
+    }
+
+    fn ticket(&self, service: &str) -> Result<Ticket, LoginError> {
+        let ticket = lock(&self.kept(service)).ticket(Instant::now()).cloned();
+        ticket.map_err(|reason| match reason {
+            NoTicket::KdcsSilent(failures) => LoginError::NoKdc {
+                principal: self.issuer.principal.clone(),
+                failures,
+            },
+            NoTicket::Other(why) => self.failed(&why),
+        })
     }
 
     /// Sends the messages of a login with the prepared ticket.
@@ -153,15 +157,9 @@ impl Kerberos {
         &self,
         exchange: &Exchange<'_>,
     ) -> Result<SaslAuthenticateResponse, LoginError> {
-        let service = service_name(&self.keytab.service, exchange.connection.peer());
+        let service = service_name(&self.issuer.keytab.service, exchange.connection.peer());
         let failed = |error: MessageError| self.failed(&error.explain(&service));
-        let ticket = {
-            let tickets = self.tickets.lock().await;
-            tickets.get(&service).and_then(KeptTicket::ticket).cloned()
-        };
-        let Some(ticket) = ticket else {
-            return Err(self.failed("the broker has refused the ticket on another connection"));
-        };
+        let ticket = self.ticket(&service)?;
 
         let login_key = ticket.new_login_key(rand::fill);
         let first_message = ticket
@@ -170,7 +168,7 @@ impl Kerberos {
         let offer = exchange.send(&first_message).await;
         // A broker that refuses the ticket may have a new key, so the next login gets a new ticket.
         if matches!(offer, Err(LoginError::Message(_))) {
-            self.tickets.lock().await.remove(&service);
+            *lock(&self.kept(&service)) = KeptTicket::default();
         }
 
         let answer = login_key

@@ -5,11 +5,15 @@ use std::time::{Duration, SystemTime};
 
 use picky_asn1_der::from_bytes;
 use picky_krb::messages::{AsReq, TgsReq};
-use tokio::time::Instant;
+use tempfile::NamedTempFile;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, timeout};
+use truemirror_config::Keytab;
 
-use super::kept_ticket::KeptTicket;
+use super::kept_ticket::{KeptTicket, NoTicket};
 use super::messages::{Key, MessageError, Ticket, TicketRequest};
-use super::{keytab, service_name};
+use super::{Kerberos, keytab, lock, service_name};
+use crate::network::errors::LoginError;
 
 const REALM: &str = "TEST";
 const CLIENT: &str = "mirror/host";
@@ -235,28 +239,87 @@ fn an_offer_without_proof_of_the_key_gets_no_answer() {
 fn a_ticket_is_renewed_at_half_time_and_serves_until_its_end() {
     let start = Instant::now();
     let after = |seconds| start + Duration::from_secs(seconds);
-    let pause = |failures: u32| Duration::from_secs(10) * failures;
-    assert!(KeptTicket::default().needs_request(start));
+    let refusal = NoTicket::Other("refused".to_owned());
+    let silence = NoTicket::KdcsSilent("a: timed out".to_owned());
 
-    let mut kept = KeptTicket::new(service_ticket(), start);
+    let mut kept = KeptTicket::default();
+    assert!(kept.needs_request(start));
+    kept.take(Ok(service_ticket()), start, after(5), 0.0);
     assert!(!kept.needs_request(after(299)));
     assert!(kept.needs_request(after(300)));
 
-    kept.fail("first".to_owned(), after(300), pause);
-    kept.fail("second".to_owned(), after(310), pause);
-    for (seconds, needs_request, obstacle) in [
-        (329, false, None),
-        (330, true, None),
-        (599, true, None),
-        (600, true, Some("second")),
+    // Only the pauses after refusals grow.
+    for (reason, failed_at, pause) in [
+        (&refusal, 300, 2),
+        (&silence, 310, 1),
+        (&refusal, 320, 4),
+        (&silence, 330, 1),
     ] {
-        assert_eq!(
-            kept.needs_request(after(seconds)),
-            needs_request,
-            "{seconds}"
-        );
-        assert_eq!(kept.obstacle(after(seconds)), obstacle, "{seconds}");
+        kept.take(Err(reason.clone()), start, after(failed_at), 0.0);
+        assert!(!kept.needs_request(after(failed_at + pause - 1)));
+        assert!(kept.needs_request(after(failed_at + pause)));
     }
+
+    assert!(kept.ticket(after(599)).is_ok());
+    assert_eq!(kept.ticket(after(600)).map(drop), Err(silence));
+}
+
+/// A login whose only KDC accepts connections and says nothing.
+struct SilentRealm {
+    kerberos: Kerberos,
+    kdc: TcpListener,
+    _keytab: NamedTempFile,
+}
+
+impl SilentRealm {
+    async fn new(limit: Duration) -> Self {
+        let kdc = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), recorded("keytab")).unwrap();
+
+        let keytab = Keytab {
+            file: file.path().to_owned(),
+            service: "kafka".to_owned(),
+            kdcs: vec![kdc.local_addr().unwrap().to_string()],
+        };
+        Self {
+            kerberos: Kerberos::new(CLIENT, keytab, limit),
+            kdc,
+            _keytab: file,
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_valid_ticket_waits_neither_for_its_renewal_nor_for_the_login_at_another_broker() {
+    let realm = SilentRealm::new(Duration::from_secs(3_600)).await;
+    let mut ticket = service_ticket();
+    ticket.lifetime = Duration::from_secs(30);
+    let requested_at = Instant::now().checked_sub(ticket.lifetime / 2).unwrap();
+    lock(&realm.kerberos.kept(SERVICE)).take(Ok(ticket), requested_at, requested_at, 0.0);
+
+    let with_ticket = async {
+        let _request = realm.kdc.accept().await.unwrap();
+        realm.kerberos.prepare("broker:9092").await
+    };
+    tokio::select! {
+        other = realm.kerberos.prepare("other:9092") => panic!("{other:?}"),
+        prepared = timeout(Duration::from_secs(300), with_ticket) => prepared.unwrap().unwrap(),
+    }
+    assert!(lock(&realm.kerberos.services)[SERVICE].request.is_some());
+}
+
+#[tokio::test]
+async fn a_login_without_a_kdc_names_it() {
+    let realm = SilentRealm::new(Duration::from_millis(10)).await;
+    let address = realm.kdc.local_addr().unwrap();
+
+    let error = realm.kerberos.prepare("broker:9092").await.unwrap_err();
+    let LoginError::NoKdc { failures, .. } = error else {
+        panic!("{error:?}");
+    };
+    assert_eq!(failures, format!("{address}: timed out"));
+    assert_eq!(realm.kerberos.kdcs_in_words(), format!("the KDC {address}"));
 }
 
 #[test]

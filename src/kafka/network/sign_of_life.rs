@@ -1,0 +1,25 @@
+//! Remembers when a broker last showed that it lives, although no caller got a response: a login
+//! was held up, or a quota muted a connection. Must not send requests.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::time::Instant;
+
+/// The latest sign of life of one cluster. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SignOfLife(Arc<Mutex<Option<Instant>>>);
+
+impl SignOfLife {
+    pub(crate) fn note(&self, seen_at: Instant) {
+        let mut latest = self.lock();
+        *latest = latest.max(Some(seen_at));
+    }
+
+    pub(crate) fn latest(&self) -> Option<Instant> {
+        *self.lock()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
