@@ -10,6 +10,7 @@ use truemirror_coordinator::TurnError;
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::{Hold, TopicAction};
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::hindrance::Hindrance;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
 
 use super::step_error::StepError;
@@ -64,6 +65,8 @@ pub(super) enum ListingError {
     Cluster(#[from] ClusterError),
     #[error("the source does not respond to the Metadata request")]
     Silent,
+    #[error(transparent)]
+    Hindered(Hindrance),
 }
 
 /// A step for one topic.
@@ -82,6 +85,8 @@ pub(super) enum TopicWork {
 pub(super) enum StepResult {
     Prepared {
         partitions: i32,
+        /// The step was to create or widen the topic.
+        is_mutation: bool,
         result: Result<Ready, StepError>,
     },
     Held(Result<Hold, StepError>),

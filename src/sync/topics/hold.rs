@@ -56,7 +56,7 @@ pub(super) async fn hold_or_wait(
 ) -> Result<Hold, StepError> {
     let elsewhere = wait_for_hold(context, topic);
     if is_mirrored {
-        let here = hold(context, topic, ids);
+        let here = hold(context, topic, ids, partitions);
         let elsewhere = async {
             let held = elsewhere.await?;
             wait_for_recorded_id(context, topic, ids.destination).await;
@@ -96,11 +96,47 @@ async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: Top
 /// which runs beside it, limit the wait.
 async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
     let mut changes = context.states.model().watch();
-    let is_stopped = |index| {
+    while !are_stopped(context, topic, partitions) && changes.changed().await.is_ok() {}
+}
+
+fn are_stopped(context: &Context, topic: &Arc<str>, partitions: i32) -> bool {
+    (0..partitions).all(|index| {
         let value = context.partition(topic, index);
         value.is_some_and(|value| value.state == PartitionState::Stopped)
+    })
+}
+
+/// The configs of the mirrored topic at the source. Gives up when the topic is stopped: its restore
+/// waits for this step, and a source that accepts connections and stays silent would delay it for
+/// the whole `request_timeout`. Nothing was changed yet, so the step may end here.
+pub(super) async fn read_original(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    partitions: i32,
+) -> Result<SourceTopic, StepError> {
+    let reading = async {
+        let original = source_configs(context, topic).await?;
+        // The configs are those of the mirrored topic only if the source still has this topic.
+        at_source(context, topic, topic_id).await?;
+        Ok(original)
     };
-    while !(0..partitions).all(is_stopped) && changes.changed().await.is_ok() {}
+
+    // The partitions of a topic that was started again are STOPPED too, until it is held.
+    let is_stopped = || {
+        context.prepared_for(topic) == DesiredState::Stopped
+            && are_stopped(context, topic, partitions)
+    };
+    let stopped = async {
+        let mut changes = context.states.model().watch();
+        while !is_stopped() && changes.changed().await.is_ok() {}
+    };
+
+    tokio::select! {
+        biased;
+        original = reading => original,
+        () = stopped => Err(StepError::Unreached("the topic is stopped".into())),
+    }
 }
 
 /// Puts the held configs in force and waits until every leader shows them. The configs to restore
@@ -109,6 +145,7 @@ async fn hold(
     context: &Context,
     topic: &Arc<str>,
     ids: BySide<TopicId>,
+    partitions: i32,
 ) -> Result<Hold, StepError> {
     if let Some(pairing) = &context.pairing
         && pairing.may_be_released(topic)
@@ -117,9 +154,7 @@ async fn hold(
         return Err(StepError::Unreached(reason.into()));
     }
 
-    let original = source_configs(context, topic).await?;
-    // The configs are those of the mirrored topic only if the source still has this topic.
-    at_source(context, topic, ids.source).await?;
+    let original = read_original(context, topic, ids.source, partitions).await?;
     let copy = at_destination(context, topic).await?;
     let Some(copy) = copy.filter(|copy| is_same(ids.destination, copy)) else {
         return Err(StepError::Waiting(

@@ -70,7 +70,7 @@ use self::describe::count;
 use self::endings::Endings;
 use self::events::{Effect, Effects, Event, Listing, StepResult, TopicWork};
 use self::failed_over::FailedOver;
-use self::schedule::{Publication, RETRIES, Timers, source_timeout};
+use self::schedule::{Publication, RETRIES, SourceKnowledge, Timers};
 use self::selection::Selection;
 use self::source_id::SourceId;
 use self::source_states::SourceStates;
@@ -365,7 +365,15 @@ impl TopicReconciler {
         self.schedule.round_started();
         self.additions.listing_started();
 
-        let limit = source_timeout(self.is_known, &self.mirror.source_contact.view());
+        let contact = self.mirror.source_contact.view();
+        let has_named_its_id = self.context.source.cluster_id().is_some();
+        let knowledge = SourceKnowledge {
+            are_topics_known: self.is_known,
+            has_answered: contact.since_last_answer.is_some() || has_named_its_id,
+            has_failed: contact.error.is_some(),
+        };
+
+        let limit = knowledge.listing_timeout();
         let context = Arc::clone(&self.context);
         let selector = self.selection.selector().clone();
         self.effects

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_host::random::random;
-use truemirror_kafka::cluster::contact::ContactView;
 use truemirror_kafka::network::backoff::Backoff;
 
 /// Pauses between rounds while something must be retried.
@@ -120,18 +119,32 @@ impl Publication {
     }
 }
 
-/// The time limit for listing the source. No partition has an owner before the topics are known, so
-/// a stop waits for this listing: it must not wait longer than for any silent source. Later
-/// listings give a slow source the whole `request_timeout`.
-pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
-    if is_known {
-        Duration::MAX
-    } else if source.error.is_some() && source.since_last_answer.is_none() {
-        // The state topic was not loaded at the end of the first listing. The source has had its
-        // time.
-        Duration::from_secs(1)
-    } else {
-        SILENT
+/// What a process knows about its mirror's source before a listing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SourceKnowledge {
+    /// Every topic was listed once, if only at the destination.
+    pub(super) are_topics_known: bool,
+    /// A broker has shown that it lives since the start of the process.
+    pub(super) has_answered: bool,
+    /// The last request to the cluster has failed.
+    pub(super) has_failed: bool,
+}
+
+impl SourceKnowledge {
+    /// The time limit for listing the source. No partition has an owner before the topics are
+    /// known, so a stop waits for this listing: it must not wait longer than for any silent source.
+    /// A round also lists the destination only after the source. So only a source that has answered
+    /// gets the whole `request_timeout`.
+    pub(super) fn listing_timeout(self) -> Duration {
+        if self.are_topics_known && self.has_answered {
+            Duration::MAX
+        } else if !self.are_topics_known && self.has_failed && !self.has_answered {
+            // The state topic was not loaded at the end of the first listing. The source has had
+            // its time.
+            Duration::from_secs(1)
+        } else {
+            SILENT
+        }
     }
 }
 
@@ -154,13 +167,20 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_source_delays_only_the_first_listing_and_not_for_the_request_timeout() {
-        let mut source = ContactView::default();
-        assert_eq!(source_timeout(false, &source), SILENT);
-        source.error = Some("silent".to_owned());
-        assert_eq!(source_timeout(false, &source), Duration::from_secs(1));
-        assert_eq!(source_timeout(true, &source), Duration::MAX);
-        source.since_last_answer = Some(Duration::ZERO);
-        assert_eq!(source_timeout(false, &source), SILENT);
+    fn only_a_source_that_has_answered_gets_the_request_timeout() {
+        for (are_topics_known, has_answered, has_failed, limit) in [
+            (false, false, false, SILENT),
+            (false, false, true, Duration::from_secs(1)),
+            (false, true, true, SILENT),
+            (true, false, true, SILENT),
+            (true, true, true, Duration::MAX),
+        ] {
+            let knowledge = SourceKnowledge {
+                are_topics_known,
+                has_answered,
+                has_failed,
+            };
+            assert_eq!(knowledge.listing_timeout(), limit, "{knowledge:?}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
+use truemirror_domain::topics::desired::{TopicAction, TopicEntry, TopicGate};
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;
@@ -20,8 +20,8 @@ use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
 
-/// Holds of different topics that run at the same time, and as many creations. They share their
-/// requests.
+/// Holds of different topics that run at the same time, and as many creations and other steps. They
+/// share their requests.
 const AT_ONCE: usize = 100;
 
 /// A recreation reads logs, so it starts only while fewer steps run.
@@ -36,6 +36,10 @@ const RESTORED_TOGETHER: usize = 2_500;
 pub(super) struct StepQueue {
     waiting: VecDeque<(Arc<str>, TopicWork)>,
     running: usize,
+    /// A mutation quota can hold up creations and widenings for minutes, so they take no place of
+    /// another step.
+    mutations: VecDeque<(Arc<str>, TopicWork)>,
+    mutating: usize,
     /// A topic is copied right after its hold, so holds do not wait until all other topics are
     /// created.
     holds: VecDeque<Arc<str>>,
@@ -50,13 +54,16 @@ impl StepQueue {
         match work {
             TopicWork::Restore => self.restores.push_back(topic),
             TopicWork::Hold => self.holds.push_back(topic),
+            TopicWork::Prepare { ref step, .. } if is_mutation(step) => {
+                self.mutations.push_back((topic, work));
+            }
             work => self.waiting.push_back((topic, work)),
         }
     }
 
     /// True if topics wait to be prepared or recreated.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.mutations.is_empty()
     }
 
     /// The next step, if it may start now.
@@ -64,6 +71,11 @@ impl StepQueue {
         if let Some(topic) = self.holds.pop_front_if(|_| self.holding < AT_ONCE) {
             self.holding = self.holding.saturating_add(1);
             return Some((topic, TopicWork::Hold));
+        }
+
+        if let Some(next) = self.mutations.pop_front_if(|_| self.mutating < AT_ONCE) {
+            self.mutating = self.mutating.saturating_add(1);
+            return Some(next);
         }
 
         let next = self.waiting.pop_front_if(|(_, work)| match work {
@@ -88,10 +100,17 @@ impl StepQueue {
         let count = match result {
             StepResult::Restored(_) => &mut self.restoring,
             StepResult::Held(_) => &mut self.holding,
+            StepResult::Prepared {
+                is_mutation: true, ..
+            } => &mut self.mutating,
             StepResult::Prepared { .. } | StepResult::Recreated(_) => &mut self.running,
         };
         *count = count.saturating_sub(1);
     }
+}
+
+const fn is_mutation(step: &TopicAction) -> bool {
+    matches!(step, TopicAction::Create | TopicAction::Grow { .. })
 }
 
 /// The futures of restores. Several topics first share their requests. The step of each topic then
@@ -160,9 +179,14 @@ pub(super) fn start(
     Box::pin(async move {
         let result = match work {
             TopicWork::Prepare { partitions, step } => {
+                let is_mutation = is_mutation(&step);
                 let result =
                     prepare(&context, &topic, partitions, step, ids.source, was_refused).await;
-                StepResult::Prepared { partitions, result }
+                StepResult::Prepared {
+                    partitions,
+                    is_mutation,
+                    result,
+                }
             }
             TopicWork::Hold => {
                 let result = hold_or_wait(&context, &topic, ids, known_partitions, is_wanted);

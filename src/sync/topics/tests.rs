@@ -3,13 +3,16 @@
 
 use truemirror_coordinator::Handle;
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{
-    MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
+    MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue, TopicValue,
 };
+use truemirror_domain::topics::desired::TopicAction;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, TopicMetadata};
+use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -229,7 +232,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     let create = || TopicWork::Prepare {
         partitions: 1,
-        step: truemirror_domain::topics::desired::TopicAction::Create,
+        step: TopicAction::Create,
     };
     let mut steps = StepQueue::default();
     for number in 0..250 {
@@ -243,4 +246,70 @@ fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
     assert!(matches!(steps.pop(), Some((_, TopicWork::Hold))));
     assert!(steps.pop().is_none());
+}
+
+#[test]
+fn creations_that_a_quota_holds_up_take_no_place_of_another_step() {
+    let prepare = |step| TopicWork::Prepare {
+        partitions: 1,
+        step,
+    };
+    let mut steps = StepQueue::default();
+    for number in 0..250 {
+        steps.push(format!("new-{number}").into(), prepare(TopicAction::Create));
+    }
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
+
+    steps.push("differs".into(), TopicWork::Recreate);
+    steps.push("exists".into(), prepare(TopicAction::Nothing));
+    let started = std::iter::from_fn(|| steps.pop()).map(|(topic, _)| topic.to_string());
+    assert_eq!(started.collect::<Vec<_>>(), ["differs", "exists"]);
+
+    steps.ended(&StepResult::Prepared {
+        partitions: 1,
+        is_mutation: true,
+        result: Err(StepError::Waiting("later".into())),
+    });
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_waits_for_a_silent_source_only_until_the_topic_is_stopped() {
+    for (desired, state, waits) in [
+        (DesiredState::Stopped, PartitionState::Stopped, false),
+        (DesiredState::Stopped, PartitionState::Stopping, true),
+        (DesiredState::Mirroring, PartitionState::Stopped, true),
+    ] {
+        let name = Arc::from("t");
+        let mut topic = begun();
+        if let Some(StateValue::Topic(topic)) = &mut topic.value {
+            topic.desired = desired;
+        }
+        let partition = StateRecord {
+            key: StateKey::Partition(MirrorPartition::new(&"m".into(), &name, 0)),
+            value: Some(StateValue::Partition(PartitionValue {
+                state,
+                ..PartitionValue::default()
+            })),
+        };
+
+        let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![topic, partition]));
+        let TopicReconciler { context, .. } = reconciler;
+        let mut context = Arc::into_inner(context).unwrap();
+        let options = context.source.options().clone();
+        context.source = Cluster::with_connector(options, Arc::new(Silent)).unwrap();
+
+        let reading = hold::read_original(&context, &name, TopicId([1; 16]), 1);
+        let outcome = tokio::time::timeout(SECOND, reading).await;
+        assert_eq!(outcome.is_err(), waits, "{desired:?}, {state:?}");
+    }
+}
+
+/// A network in which no attempt to connect ends.
+struct Silent;
+
+impl Connect for Silent {
+    fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        Box::pin(std::future::pending())
+    }
 }

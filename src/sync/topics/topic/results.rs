@@ -44,6 +44,7 @@ impl Topic {
             StepResult::Prepared {
                 partitions,
                 result: Err(StepError::Refused(reason)),
+                ..
             } if self.ready => {
                 effects.push(Effect::Retry);
                 self.log_failure(context, &reason, Failure::Temporary);
