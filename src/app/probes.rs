@@ -205,7 +205,9 @@ impl Probes {
                 let mut is_alive = false;
                 while !is_alive && let Some(report) = reports.next().await {
                     let verdict = report.as_ref().and_then(|report| report.mirrors.first());
-                    is_alive = verdict.is_some_and(|verdict| verdict.source.answers == Some(true));
+                    is_alive = verdict.is_some_and(|verdict| {
+                        verdict.source.answers == Some(true) || verdict.source.is_hindered
+                    });
                 }
 
                 if is_alive {

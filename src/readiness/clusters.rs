@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
@@ -40,6 +40,8 @@ pub(crate) struct ClusterFacts<'c> {
     pub(crate) time_limit: Duration,
     /// Whether the cluster has answered; `None` if it was not asked.
     pub(crate) answer: Option<Result<(), String>>,
+    /// The cluster has not answered, but a broker lives: a login or a quota is in the way.
+    pub(crate) is_hindered: bool,
     /// All topics; `None` if they are unknown.
     pub(crate) listing: Option<Arc<Metadata>>,
     /// The processes of truemirror at this cluster; `None` if they are unknown.
@@ -62,6 +64,7 @@ impl<'c> ClusterFacts<'c> {
             name,
             time_limit,
             answer: None,
+            is_hindered: false,
             listing: None,
             members: None,
             access: Err(no_response()),
@@ -72,9 +75,18 @@ impl<'c> ClusterFacts<'c> {
             Depth::Contact => Topics::Named(Vec::new()),
             Depth::Findings | Depth::Lag => Topics::All,
         };
+        let asked_at = Instant::now();
         let listing = match timeout(time_limit, cluster.refresh(topics)).await {
-            Ok(response) => response.map_err(|error| chain(&error).to_string()),
-            Err(_) => Err(no_response()),
+            Ok(Ok(listing)) => Ok(listing),
+            Ok(Err(error)) => {
+                facts.is_hindered = error.is_login_failure();
+                Err(chain(&error).to_string())
+            }
+            Err(_) => {
+                let hindrance = cluster.hindrance(asked_at);
+                facts.is_hindered = hindrance.is_some();
+                Err(hindrance.map_or_else(no_response, |hindrance| hindrance.to_string()))
+            }
         };
         facts.answer = Some(listing.clone().map(drop));
         let Ok(listing) = listing else {

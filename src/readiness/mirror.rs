@@ -28,6 +28,7 @@ impl MirrorView<'_> {
         let state = |cluster: &ClusterFacts<'_>, active: &BTreeSet<Arc<str>>| ClusterState {
             name: cluster.name.to_owned(),
             answers: cluster.answer.as_ref().map(Result::is_ok),
+            is_hindered: cluster.is_hindered,
             active_topics: active.len() + self.conflicts.len(),
         };
         let mut verdict = Verdict {
@@ -136,7 +137,15 @@ impl MirrorView<'_> {
             return self.is_local.then_some(finding);
         }
 
-        let text = format!("{name} does not answer: {error}");
+        let (text, remedy) = if facts.is_hindered {
+            let text = format!("{name} is alive, but truemirror cannot use it: {error}");
+            (
+                text,
+                "remove this cause; truemirror check tests the login".to_owned(),
+            )
+        } else {
+            (format!("{name} does not answer: {error}"), remedy)
+        };
         let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
         self.leads().then_some(finding)
     }

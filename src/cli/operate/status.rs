@@ -238,6 +238,7 @@ fn direction(verdict: &Verdict) -> String {
     let mirror = &verdict.mirror;
     let flags = verdict.flags_for_all();
     let [from, to] = [&verdict.source, &verdict.destination].map(|cluster| match cluster.answers {
+        Some(false) if cluster.is_hindered => format!("{} (ALIVE, BUT NOT USABLE)", cluster.name),
         Some(false) => format!("{} (DOES NOT ANSWER)", cluster.name),
         Some(true) | None => cluster.name.clone(),
     });

@@ -1,6 +1,6 @@
 // The types of clusters.js: /api/v1/readiness, and the functions of other files.
 
-type Cluster = { name: string; answers: boolean | null; active_topics: number };
+type Cluster = { name: string; answers: boolean | null; is_hindered?: boolean; active_topics: number };
 type Verdict = {
   mirror: string;
   pair: string | null;

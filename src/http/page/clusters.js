@@ -20,7 +20,7 @@ function clusterBox(cluster, isActive, isCopiedTo) {
   const isDead = cluster.answers === false;
   const role = isActive ? `active, ${plural(cluster.active_topics, "topic")}` : isCopiedTo ? "standby" : "not in use";
   const kind = ["cluster", isActive && "active", isDead && "dead"].filter(Boolean).join(" ");
-  return element("div", { class: kind }, element("b", {}, cluster.name), element("span", {}, role), isDead ? element("span", {}, "does not answer") : null);
+  return element("div", { class: kind }, element("b", {}, cluster.name), element("span", {}, role), isDead ? element("span", {}, cluster.is_hindered ? "alive, but not usable" : "does not answer") : null);
 }
 
 /** @param {Verdict} verdict @param {Cluster} left */
@@ -65,7 +65,7 @@ function worstNews(verdicts, partitions, tasks) {
   const copying = verdicts.filter(leads);
   /** @param {Verdict[]} all @param {(cluster: Cluster) => boolean} fits */
   const names = (all, fits) => [...new Set(all.flatMap((one) => [one.source, one.destination]).filter(fits).map(({ name }) => name))].sort();
-  const [dead, active] = [names(copying, (one) => one.answers === false), names(verdicts, (one) => one.active_topics > 0)];
+  const [dead, active] = [names(copying, (one) => one.answers === false && !one.is_hindered), names(verdicts, (one) => one.active_topics > 0)];
   const failed = partitions.filter((one) => one.state === "FAILED").length;
   const withFinding = (/** @type {string} */ wanted) => copying.find(({ findings }) => findings.some(({ severity }) => severity === wanted))?.destination.name;
   const conflict = verdicts.find(({ findings }) => findings.some(({ code }) => code === "conflict"));
