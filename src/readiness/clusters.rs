@@ -7,14 +7,16 @@ use std::time::Duration;
 use futures::future::join;
 use tokio::time::{Instant, timeout};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::authorizer::Settings;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_scram_users;
-use truemirror_kafka::admin::{Configs, describe_broker_configs};
+use truemirror_kafka::admin::{AdminError, Configs, describe_broker_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::membership::described::{DescribedMember, describe_members};
+use truemirror_kafka::network::connection::RequestError;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_wire::error_code::ErrorCode;
@@ -130,15 +132,14 @@ impl<'c> ClusterFacts<'c> {
         timeout(self.time_limit, reading).await.unwrap_or_default()
     }
 
-    /// False if the cluster surely refuses a resource without ACLs.
-    pub(crate) async fn may_allow_everyone(&self) -> bool {
-        let Ok(Some(configs)) = timeout(self.time_limit, self.read_broker_configs()).await else {
-            return true;
-        };
+    /// The settings of the authorizer; `None` if no broker shows its configs.
+    pub(crate) async fn authorizer_settings(&self) -> Option<Settings> {
+        let reading = timeout(self.time_limit, self.read_broker_configs());
+        let configs = reading.await.ok()??;
 
-        // Brokers show that the key is set, but can hide its value.
-        let entry = configs.get("allow.everyone.if.no.acl.found");
-        entry.is_some_and(|entry| entry.value.as_deref() != Some("false"))
+        let entries = configs.iter();
+        let values = entries.map(|(key, entry)| (&**key, entry.value.as_deref()));
+        Some(Settings::of_broker(&values.collect()))
     }
 
     async fn read_broker_configs(&self) -> Option<Configs> {
@@ -165,8 +166,12 @@ async fn read_access(cluster: &Cluster) -> Result<Access, String> {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => None,
         Err(error) => return Err(chain(&error).to_string()),
     };
-    let users = describe_scram_users(&connection, request_timeout)
-        .await
-        .ok();
+
+    let users = match describe_scram_users(&connection, request_timeout).await {
+        Ok(users) => Some(users),
+        // Brokers with KRaft have neither this request nor SCRAM users before Kafka 3.5.
+        Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Some(BTreeMap::new()),
+        Err(_) => None,
+    };
     Ok(Access { acls, users })
 }

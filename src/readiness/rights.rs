@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
-use truemirror_domain::failover::rights::{Client, Rights};
+use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
+use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::read_only;
 use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
 
@@ -21,9 +22,6 @@ use crate::words::{TOPICS_IN_COMMAND, in_words};
 
 const ON_PURPOSE: &str = "If that is on purpose, add the principal to \
                           mirror.acls.ignore_principals, or switch with --ignore-rights";
-
-/// The applications, by principal.
-type Clients = BTreeMap<Arc<str>, Client>;
 
 impl MirrorView<'_> {
     pub(crate) async fn rights_findings(&self, topics: &BTreeSet<Arc<str>>) -> Vec<Finding> {
@@ -39,10 +37,23 @@ impl MirrorView<'_> {
             (Err(error), _) => return vec![hidden_acls(self.source, error)],
             (_, Err(error)) => return vec![hidden_acls(self.destination, error)],
         };
-        match &access.source.acls {
+
+        let mut findings = match &access.source.acls {
             Some(source_acls) => self.compare_rights(topics, source_acls, access).await,
             None => Vec::from_iter(self.unknown_principals(access)),
-        }
+        };
+        findings.extend(self.hidden_users(access));
+        findings
+    }
+
+    fn hidden_users(&self, access: BySide<&Access>) -> Option<Finding> {
+        let name = match side_with_hidden_users(access)? {
+            Side::Source => self.source.name,
+            Side::Destination => self.destination.name,
+        };
+        let text = format!("the logins of applications are not checked: {name} hides its users");
+        let remedy = "compare the SCRAM users of both clusters yourself";
+        Some(Finding::new(Note, Code::NotChecked, text, remedy))
     }
 
     fn unknown_principals(&self, access: BySide<&Access>) -> Option<Finding> {
@@ -69,68 +80,158 @@ impl MirrorView<'_> {
             source: recorded_fences(self.pair_states, Some(self.states)),
             destination: recorded_fences(Some(self.states), self.pair_states),
         };
-        let filter = &self.inspector.mirror.acls.filter;
         let destination_acls = access.destination.acls.as_ref();
-        let AclComparison {
-            mut clients,
-            destination_rights,
-        } = AclComparison::of(
+
+        // Without an authorizer the destination refuses no request, whatever the source allows.
+        let mut settings = BySide::default();
+        if destination_acls.is_some() {
+            (settings.source, settings.destination) = tokio::join!(
+                self.source.authorizer_settings(),
+                self.destination.authorizer_settings()
+            );
+        }
+
+        let filter = &self.inspector.mirror.acls.filter;
+        let authorizers = after_switch(
             source_acls,
             destination_acls,
             &fences,
             |rule| filter.matches(rule),
-            topics,
+            settings.clone().map(Option::unwrap_or_default),
         );
-        self.keep_applications(&mut clients, source_acls);
+        let comparison = self.compare(topics, authorizers.as_ref(), access);
 
-        let mut findings = Vec::from_iter(self.missing_logins(&clients, access));
+        let without_login = comparison.without_login.as_ref();
+        let mut findings = Vec::from_iter(without_login.map(|gap| self.missing_logins(gap)));
         let is_unrecorded =
             |fence: &AclRule| source_acls.contains(fence) && !fences.source.contains(fence);
         findings.extend(self.old_fences(topics, is_unrecorded).await);
 
-        clients.retain(|_, client| !client.missing.is_empty());
-        let (Some(destination_rights), Some(mut finding)) =
-            (destination_rights, self.missing_acls(&clients))
-        else {
-            return findings;
-        };
-
-        // The record of a write fence can be lost with its cluster.
-        let is_unrecorded = |fence: &AclRule| {
-            destination_acls.is_some_and(|acls| acls.contains(fence))
-                && !fences.destination.contains(fence)
-        };
-        if let Some(remedy) = self.fence_remedy(&finding.topics, is_unrecorded) {
-            finding.remedy = remedy;
+        if let Some(gap) = &comparison.refused
+            && let Some(mut finding) = self.missing_acls(gap, &authorizers.destination.settings)
+        {
+            // The record of a write fence can be lost with its cluster.
+            let is_unrecorded = |fence: &AclRule| {
+                destination_acls.is_some_and(|acls| acls.contains(fence))
+                    && !fences.destination.contains(fence)
+            };
+            if let Some(remedy) = self.fence_remedy(&finding.topics, is_unrecorded) {
+                finding.remedy = remedy;
+            }
+            findings.push(finding);
         }
 
-        let is_surely_refused = |client: &Client| is_refused_by_an_acl(client, &destination_rights);
-        if !clients.values().any(is_surely_refused) && self.destination.may_allow_everyone().await {
-            finding.severity = Note;
-            finding.text += ", unless allow.everyone.if.no.acl.found is true there";
+        for (doubt, gap) in &comparison.doubts {
+            findings.push(self.doubt_finding(*doubt, gap, settings.as_ref()));
         }
-        findings.push(finding);
+        findings.extend(self.unknown_clients(comparison.topics_without_client));
         findings
     }
 
-    /// Drops truemirror itself, and the principals that the operator ignores.
-    fn keep_applications(&self, clients: &mut Clients, source_acls: &BTreeSet<AclRule>) {
-        let own_principal = self.source.cluster.tools().own_principal();
+    fn compare(
+        &self,
+        topics: &BTreeSet<Arc<str>>,
+        authorizers: BySide<&Authorizer>,
+        access: BySide<&Access>,
+    ) -> Comparison {
+        let users = access.source.users.iter().flat_map(BTreeMap::keys);
+        let without_login = users
+            .filter(|user| lacks_login(access, user))
+            .map(|user| format!("User:{user}").into())
+            .collect();
+        let own_principals = BySide {
+            source: self.source.cluster.tools().own_principal(),
+            destination: self.destination.cluster.tools().own_principal(),
+        };
         let ignored = &self.inspector.mirror.acls.ignore_principals;
 
-        // Brokers can map truemirror's login to another principal. An ACL that names the state
-        // topic gives that principal away, because no application needs one.
-        let state_topic_users: BTreeSet<_> = source_acls
-            .iter()
-            .filter(|rule| *rule.resource_name == *self.inspector.state_topic)
-            .map(|rule| &rule.principal)
-            .collect();
+        compare(&Facts {
+            authorizers,
+            topics,
+            state_topic: &self.inspector.state_topic,
+            own_principals: own_principals.as_ref().map(Option::as_deref),
+            is_ignored: &|principal| ignored.matches(principal),
+            without_login: &without_login,
+        })
+    }
 
-        clients.retain(|principal, _| {
-            own_principal.as_deref() != Some(principal)
-                && !state_topic_users.contains(principal)
-                && !ignored.matches(principal)
-        });
+    /// `settings` lacks those of a cluster that has not shown its configs.
+    fn doubt_finding(
+        &self,
+        doubt: Doubt,
+        gap: &Gap,
+        settings: BySide<&Option<Settings>>,
+    ) -> Finding {
+        let source = self.source.name;
+        let destination = self.destination.name;
+        let first_right = gap.rights.first();
+        let right = first_right.map(right_in_words).unwrap_or_default();
+
+        let reason = match doubt {
+            Doubt::OpenSource => format!(
+                "with allow.everyone.if.no.acl.found, {source} may allow requests without an ACL \
+                 that {destination} refuses, such as {right}"
+            ),
+            Doubt::OpenDestination => format!(
+                "no ACL there allows {right}, and {destination} does not show whether \
+                 allow.everyone.if.no.acl.found is true"
+            ),
+            Doubt::Hosts => format!(
+                "its ACLs allow {right} only from some hosts, or from a network, which needs \
+                 Kafka 4.4"
+            ),
+            Doubt::Narrowed => format!(
+                "its ACLs give only a part of a wide right at {source}, and do not allow {right}"
+            ),
+            Doubt::OtherOperation => {
+                format!("its ACLs may lack operations other than Read and Write, such as {right}")
+            }
+            Doubt::Login => format!(
+                "it lacks their SCRAM credentials, and the ACLs of {source} do not tell whether \
+                 they are applications"
+            ),
+            Doubt::OwnPrincipal => format!(
+                "its ACLs do not allow {right}, but a reader of the state topic may be truemirror"
+            ),
+        };
+        let text = format!(
+            "the rights of {} at {destination} are not checked: {reason}",
+            principals_in_words(gap)
+        );
+
+        let mut remedy = format!(
+            "try the applications at {destination}, or add principals that need not work there to \
+             mirror.acls.ignore_principals"
+        );
+        let unread = match doubt {
+            Doubt::OpenSource if settings.source.is_none() => Some(self.source),
+            Doubt::OpenDestination if settings.destination.is_none() => Some(self.destination),
+            _ => None,
+        };
+        if let Some(facts) = unread {
+            let tools = facts.cluster.tools();
+            let grant = tools.grant(&["DescribeConfigs"], &["--cluster"]);
+            remedy += &format!(", or let truemirror see whether the key is set: {grant}");
+        }
+        Finding::new(Note, Code::NotChecked, text, remedy).about(&gap.topics)
+    }
+
+    fn unknown_clients(&self, topics: BTreeSet<Arc<str>>) -> Option<Finding> {
+        if topics.is_empty() {
+            return None;
+        }
+
+        let topics = Vec::from_iter(topics);
+        let reason = format!(
+            "no ACL of {} names an application of {}, so its clients may be super users",
+            self.source.name,
+            in_words(&topics)
+        );
+        let remedy = format!(
+            "make sure that each client has its user and its rights at {}",
+            self.destination.name
+        );
+        Some(not_compared(&reason, remedy).about(topics))
     }
 
     /// The remedy if one of these topics has a fence at the destination that no mirror knows.
@@ -195,30 +296,25 @@ impl MirrorView<'_> {
         Some(Finding::new(Task, Code::RightsMissing, text, remedy).about(fenced))
     }
 
-    /// Each of these clients misses a right.
-    fn missing_acls(&self, clients: &Clients) -> Option<Finding> {
-        let first_missing = clients.values().next()?.missing.first()?;
-        let grant = self.grant_command(first_missing);
+    fn missing_acls(&self, refused: &Gap, at_destination: &Settings) -> Option<Finding> {
+        let grant = self.grant_command(refused.rights.first()?);
 
         let source = self.source.name;
         let destination = self.destination.name;
-        let names: Vec<_> = clients.keys().map(|name| in_prose(name)).collect();
-        let count: usize = clients.values().map(|client| client.missing.len()).sum();
-        let text = format!(
-            "{} cannot work at {destination}, which lacks or denies {count} of the rights at \
-             {source}",
-            abridged(&names, 5)
+        let mut text = format!(
+            "{} cannot work at {destination}, which lacks or denies {} of the rights at {source}",
+            principals_in_words(refused),
+            refused.rights.len()
         );
+        if at_destination.super_users.is_none() {
+            text += " (not checked: super users, who need no ACLs)";
+        }
+
         let remedy = format!(
             "copy the ACLs with include = [\"*\"] in [mirror.acls], or grant each, first: \
              {grant}; remove an ACL that denies it. {ON_PURPOSE}"
         );
-
-        let topics: BTreeSet<_> = clients
-            .values()
-            .flat_map(|client| &client.refused)
-            .collect();
-        Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(topics))
+        Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
     }
 
     /// The command that creates this ACL at the destination.
@@ -231,6 +327,9 @@ impl MirrorView<'_> {
         let mut resource = vec![flag, &acl.resource_name];
         if acl.pattern_type == PatternType::Prefixed {
             resource.extend(PREFIXED);
+        }
+        if &*acl.host != "*" {
+            resource.extend(["--allow-host", &acl.host]);
         }
         let operation = if acl.operation == Operation::Read {
             "Read"
@@ -245,20 +344,12 @@ impl MirrorView<'_> {
             .grant(&[operation], &resource)
     }
 
-    fn missing_logins(&self, clients: &Clients, access: BySide<&Access>) -> Option<Finding> {
-        let mut users = Vec::new();
-        let mut topics = BTreeSet::new();
-        for (principal, client) in clients {
-            if let Some(user) = principal.strip_prefix("User:")
-                && lacks_login(access, user)
-            {
-                users.push(in_prose(user));
-                topics.extend(&client.topics);
-            }
-        }
-        if users.is_empty() {
-            return None;
-        }
+    fn missing_logins(&self, gap: &Gap) -> Finding {
+        let users: Vec<_> = gap
+            .principals
+            .iter()
+            .map(|principal| in_prose(principal.strip_prefix("User:").unwrap_or(principal)))
+            .collect();
 
         let destination = self.destination.name;
         let text = format!(
@@ -266,41 +357,61 @@ impl MirrorView<'_> {
             abridged(&users, 5)
         );
         let remedy = format!("create the users; truemirror plan prints the commands. {ON_PURPOSE}");
-        Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(topics))
+        Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&gap.topics)
     }
 }
 
-/// What the applications of some topics may do at the source, and not at the destination.
-struct AclComparison<'r> {
-    clients: Clients,
-    /// The rights after a switch; `None` if the destination has no authorizer.
-    destination_rights: Option<Rights<'r>>,
-}
+/// The authorizers that applications meet before and after a switch. Leaves out the `fences` of
+/// each cluster. `is_copied` selects the ACLs that the mirror copies.
+fn after_switch(
+    source_acls: &BTreeSet<AclRule>,
+    destination_acls: Option<&BTreeSet<AclRule>>,
+    fences: &BySide<BTreeSet<AclRule>>,
+    is_copied: impl Fn(&AclRule) -> bool,
+    settings: BySide<Settings>,
+) -> BySide<Authorizer> {
+    let source_rules = || source_acls.difference(&fences.source);
+    let source = Authorizer {
+        acls: Acls::new(source_rules()),
+        settings: settings.source,
+    };
 
-impl<'r> AclComparison<'r> {
-    /// Leaves out the `fences` of each cluster. `is_copied` selects the ACLs that the mirror
-    /// copies.
-    fn of(
-        source_acls: &'r BTreeSet<AclRule>,
-        destination_acls: Option<&'r BTreeSet<AclRule>>,
-        fences: &'r BySide<BTreeSet<AclRule>>,
-        is_copied: impl Fn(&AclRule) -> bool,
-        topics: &BTreeSet<Arc<str>>,
-    ) -> Self {
-        let source_rules = || source_acls.difference(&fences.source);
-        let source_rights = Rights::new(source_rules());
-
-        // A switch first copies the selected ACLs, so they count at the destination.
-        let destination_rights = destination_acls.map(|acls| {
-            let copied = source_rules().filter(|rule| is_copied(rule));
-            Rights::new(acls.difference(&fences.destination).chain(copied))
-        });
-
-        Self {
-            clients: source_rights.clients(destination_rights.as_ref(), topics),
-            destination_rights,
+    let destination = match destination_acls {
+        None => Authorizer::absent(),
+        Some(acls) => {
+            // A switch first copies the selected ACLs, so they count at the destination.
+            let mut rules: BTreeSet<_> = acls.difference(&fences.destination).collect();
+            rules.extend(source_rules().filter(|rule| is_copied(rule)));
+            Authorizer {
+                acls: Acls::new(rules),
+                settings: settings.destination,
+            }
         }
+    };
+
+    BySide {
+        source,
+        destination,
     }
+}
+
+fn principals_in_words(gap: &Gap) -> String {
+    let names: Vec<_> = gap.principals.iter().map(|name| in_prose(name)).collect();
+    abridged(&names, 5)
+}
+
+fn right_in_words(right: &AclRule) -> String {
+    let ending = match right.pattern_type {
+        PatternType::Literal => "",
+        PatternType::Prefixed => "*",
+    };
+    format!(
+        "{} on {} {} for {}",
+        right.operation,
+        right.resource_type,
+        in_prose(&format!("{}{ending}", right.resource_name)),
+        in_prose(&right.principal)
+    )
 }
 
 fn not_compared(reason: &str, remedy: String) -> Finding {
@@ -338,15 +449,13 @@ fn recorded_fences(
     rules
 }
 
-/// True if a resource that the client may not use has an ACL. Brokers then refuse the client,
-/// whatever `allow.everyone.if.no.acl.found` says.
-fn is_refused_by_an_acl(client: &Client, rights: &Rights<'_>) -> bool {
-    let is_guarded = |rule: &AclRule| rights.guards(rule.resource_type, &rule.resource_name);
-    let is_guarded_topic = |topic: &Arc<str>| {
-        rights.guards(ResourceType::Topic, topic)
-            && client.missing.iter().any(|rule| rule.is_about_topic(topic))
-    };
-    client.missing.iter().any(is_guarded) || client.refused.iter().any(is_guarded_topic)
+/// The cluster whose hidden SCRAM users prevent their comparison.
+fn side_with_hidden_users(access: BySide<&Access>) -> Option<Side> {
+    match (&access.source.users, &access.destination.users) {
+        (None, _) => Some(Side::Source),
+        (Some(users), None) if !users.is_empty() => Some(Side::Destination),
+        (Some(_), _) => None,
+    }
 }
 
 /// True if the destination may refuse a client of a source that has no authorizer.
@@ -421,6 +530,27 @@ mod tests {
     }
 
     #[test]
+    fn hidden_users_are_named_unless_the_source_has_none() {
+        let cases = [
+            (hiding_users(), with_user(&[]), Some(Side::Source)),
+            (
+                with_user(&[SHA_256]),
+                hiding_users(),
+                Some(Side::Destination),
+            ),
+            (with_user(&[]), hiding_users(), None),
+            (with_user(&[SHA_256]), with_user(&[]), None),
+        ];
+        for (source, destination, expected) in &cases {
+            let access = BySide {
+                source,
+                destination,
+            };
+            assert_eq!(side_with_hidden_users(access), *expected);
+        }
+    }
+
+    #[test]
     fn a_destination_with_an_authorizer_may_refuse_the_clients_of_a_source_without_one() {
         let destination = &Access {
             acls: Some(BTreeSet::new()),
@@ -447,14 +577,14 @@ mod tests {
 
     /// The ACLs around the topic `orders`, to which `billing` may write at the source.
     #[derive(Debug, Default)]
-    struct Acls {
+    struct Rules {
         more_at_source: Vec<AclRule>,
         destination: Option<Vec<AclRule>>,
         recorded_fences: BySide<BTreeSet<AclRule>>,
         are_copied: bool,
     }
 
-    impl Acls {
+    impl Rules {
         fn at_destination(rules: &[AclRule]) -> Self {
             Self {
                 destination: Some(rules.to_vec()),
@@ -468,21 +598,34 @@ mod tests {
             let destination = self.destination.map(BTreeSet::from_iter);
             let topics = BTreeSet::from(["orders".into()]);
 
-            let comparison = AclComparison::of(
+            let authorizers = after_switch(
                 &source,
                 destination.as_ref(),
                 &self.recorded_fences,
                 |_| self.are_copied,
-                &topics,
+                BySide {
+                    source: Settings::of_broker(&BTreeMap::new()),
+                    destination: Settings::default(),
+                },
             );
-            match (
-                comparison.clients.get("User:billing"),
-                &comparison.destination_rights,
-            ) {
-                (None, _) => "no client",
-                (Some(client), _) if client.missing.is_empty() => "works",
-                (Some(client), Some(rights)) if is_refused_by_an_acl(client, rights) => "refused",
-                (Some(_), _) => "depends on the brokers' default",
+            let comparison = compare(&Facts {
+                authorizers: authorizers.as_ref(),
+                topics: &topics,
+                state_topic: "state",
+                own_principals: BySide::default(),
+                is_ignored: &|_| false,
+                without_login: &BTreeSet::new(),
+            });
+
+            if comparison.refused.is_some() {
+                "refused"
+            } else if comparison.doubts.contains_key(&Doubt::OpenDestination) {
+                "depends on the brokers' default"
+            } else if comparison == Comparison::default() {
+                "works"
+            } else {
+                assert_eq!(comparison.topics_without_client, topics);
+                "no client"
             }
         }
     }
@@ -490,10 +633,10 @@ mod tests {
     #[test]
     fn acls_are_compared_as_they_would_be_after_a_switch() {
         let billing = || may_write("billing");
-        let fenced_destination = || Acls::at_destination(&[billing(), fence()]);
-        let fenced_source = || Acls {
+        let fenced_destination = || Rules::at_destination(&[billing(), fence()]);
+        let fenced_source = || Rules {
             more_at_source: vec![fence()],
-            ..Acls::at_destination(&[])
+            ..Rules::at_destination(&[])
         };
         let at_source = BySide {
             source: BTreeSet::from([fence()]),
@@ -502,20 +645,23 @@ mod tests {
         let at_destination = at_source.clone().reversed();
 
         let cases = [
-            (Acls::default(), "works"),
-            (Acls::at_destination(&[billing()]), "works"),
-            (Acls::at_destination(&[]), "depends on the brokers' default"),
-            (Acls::at_destination(&[may_write("shop")]), "refused"),
+            (Rules::default(), "works"),
+            (Rules::at_destination(&[billing()]), "works"),
             (
-                Acls {
+                Rules::at_destination(&[]),
+                "depends on the brokers' default",
+            ),
+            (Rules::at_destination(&[may_write("shop")]), "refused"),
+            (
+                Rules {
                     are_copied: true,
-                    ..Acls::at_destination(&[])
+                    ..Rules::at_destination(&[])
                 },
                 "works",
             ),
             (fenced_destination(), "refused"),
             (
-                Acls {
+                Rules {
                     recorded_fences: at_destination,
                     ..fenced_destination()
                 },
@@ -523,7 +669,7 @@ mod tests {
             ),
             (fenced_source(), "no client"),
             (
-                Acls {
+                Rules {
                     recorded_fences: at_source,
                     are_copied: true,
                     ..fenced_source()

@@ -130,11 +130,16 @@ pub struct AclRule {
 impl AclRule {
     /// True if the ACL applies to the topic of this name.
     pub fn is_about_topic(&self, topic: &str) -> bool {
-        let name = &*self.resource_name;
-        self.resource_type == ResourceType::Topic
+        self.is_about(ResourceType::Topic, topic)
+    }
+
+    /// True if the ACL applies to the resource of this type and name.
+    pub(crate) fn is_about(&self, kind: ResourceType, name: &str) -> bool {
+        let pattern = &*self.resource_name;
+        self.resource_type == kind
             && match self.pattern_type {
-                PatternType::Literal => name == topic || name == "*",
-                PatternType::Prefixed => topic.starts_with(name),
+                PatternType::Literal => pattern == name || pattern == "*",
+                PatternType::Prefixed => name.starts_with(pattern),
             }
     }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Draft;
+use crate::access::authorizer::EVERYBODY;
 use crate::failback::planner::Standby;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::TopicValue;
-use crate::topics::write_fence::{EVERYBODY, may_take_over};
+use crate::topics::write_fence::may_take_over;
 
 /// A change of the record of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,16 +5,14 @@
 //! that set the fence then drops its record. So exactly one mirror removes the ACL, and no mirror
 //! takes the fence of a later switch for an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::read_only::rule;
-use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::access::acls::{AclRule, Operation, ResourceType};
+use crate::access::authorizer::{Acls, CLUSTER_NAME, EVERYBODY, allows};
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
-
-/// The principal of all users.
-pub const EVERYBODY: &str = "User:*";
 
 /// The ACL that denies Write on a topic to one principal.
 pub fn denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
@@ -75,14 +73,9 @@ pub struct Writers {
     pub has_wildcard: bool,
 }
 
-/// The ACLs of a cluster, by resource.
+/// The ACLs of a cluster, for the questions of a fence.
 #[derive(Debug, Default)]
-pub struct ClusterAcls {
-    by_topic: BTreeMap<Arc<str>, Vec<AclRule>>,
-    /// On a prefix of topics, or on all topics.
-    wide: Vec<AclRule>,
-    on_cluster: Vec<AclRule>,
-}
+pub struct ClusterAcls(Acls);
 
 impl ClusterAcls {
     pub fn new(rules: BTreeSet<AclRule>) -> Self {
@@ -92,30 +85,19 @@ impl ClusterAcls {
     /// Adds ACLs.
     pub fn with(mut self, rules: BTreeSet<AclRule>) -> Self {
         for rule in rules {
-            let name = Arc::clone(&rule.resource_name);
-            match (rule.resource_type, rule.pattern_type) {
-                (ResourceType::Topic, PatternType::Literal) if &*name != "*" => {
-                    self.by_topic.entry(name).or_default().push(rule);
-                }
-                (ResourceType::Topic, _) => self.wide.push(rule),
-                (ResourceType::Cluster, _) => self.on_cluster.push(rule),
-                _ => {}
-            }
+            self.0.insert(rule);
         }
         self
     }
 
     /// The ACLs that apply to a topic.
     pub fn on_topic(&self, topic: &str) -> Vec<&AclRule> {
-        let wide = self.wide.iter().filter(|rule| rule.is_about_topic(topic));
-        let own = self.by_topic.get(topic).into_iter().flatten();
-        own.chain(wide).collect()
+        self.0.on(ResourceType::Topic, topic)
     }
 
     /// True if an ACL denies Write on exactly this topic to all users.
     pub fn has_fence(&self, topic: &Arc<str>) -> bool {
-        let own = self.by_topic.get(topic);
-        own.is_some_and(|rules| rules.contains(&rule(topic)))
+        self.on_topic(topic).contains(&&rule(topic))
     }
 
     /// The other writers of a topic. Processes can have different principals, and brokers can map
@@ -133,7 +115,7 @@ impl ClusterAcls {
         let has_wildcard = writers.remove(EVERYBODY);
         let is_named = configured.is_some_and(|principal| writers.remove(principal));
 
-        let on_cluster: Vec<&AclRule> = self.on_cluster.iter().collect();
+        let on_cluster = self.0.on(ResourceType::Cluster, CLUSTER_NAME);
         let marker_operations = [Operation::Alter, Operation::ClusterAction];
         let own_rights = [
             Holders::of(&self.on_topic(state_topic), &[Operation::Write], is_named),
@@ -181,12 +163,12 @@ impl Holders {
     }
 }
 
-/// The principals that these ACLs allow one of the operations.
+/// The principals that these ACLs allow one of the operations. Denials do not count: the fence
+/// itself is one, and a denial for one host leaves the others open.
 fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
-    let fitting = rules.iter().filter(|rule| {
-        rule.permission == Permission::Allow
-            && (rule.operation == Operation::All || operations.contains(&rule.operation))
-    });
+    let fitting = rules
+        .iter()
+        .filter(|rule| operations.iter().any(|operation| allows(rule, *operation)));
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
 
@@ -198,6 +180,7 @@ pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::acls::{PatternType, Permission};
 
     /// `principal operation resource`, with `!` in front for a DENY. `@` is the cluster, and a name
     /// that ends with `-` is a prefix.
@@ -208,7 +191,7 @@ mod tests {
                 "@" => ResourceType::Cluster,
                 _ => ResourceType::Topic,
             },
-            resource_name: words[2].into(),
+            resource_name: words[2].replace('@', CLUSTER_NAME).into(),
             pattern_type: match words[2].ends_with('-') {
                 true => PatternType::Prefixed,
                 false => PatternType::Literal,

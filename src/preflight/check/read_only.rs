@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::{AclRule, ResourceType};
+use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use truemirror_kafka::admin::acls::no_super_user;
@@ -98,15 +99,12 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
 fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
     let mirror = pair.mirror;
     let destination = pair.destination;
-    let rules: Vec<&AclRule> = rules
-        .iter()
-        .filter(|rule| topic_of(rule).is_none())
-        .collect();
+    let others = Acls::new(rules.iter().filter(|rule| topic_of(rule).is_none()));
     let without_acls: Vec<&Arc<str>> = pair
         .selected()
         .into_iter()
         .map(|(name, _)| name)
-        .filter(|name| !rules.iter().any(|rule| rule.is_about_topic(name)))
+        .filter(|name| !others.guards(ResourceType::Topic, name))
         .collect();
 
     if let Some(first) = without_acls.first() {

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::{AclRule, ResourceType};
+use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_only::{
     AclAction, ReadOnlyPolicy, acl_action, probe_group, rule, topic_of,
@@ -61,11 +62,12 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
 
     match proof_of_no_super_user(pair).await {
         Ok(None) => {
+            let acls = Acls::new(&rules);
             for (name, topic) in unrecorded {
                 let row = if topic.has_write_fence {
                     write_fence_row(mirror, name)
                 } else {
-                    new_row(mirror, name, &rules, tools)
+                    new_row(mirror, name, &acls, tools)
                 };
                 rows.push(row);
             }
@@ -130,16 +132,16 @@ fn write_fence_row(mirror: &str, topic: &Arc<str>) -> Row {
 }
 
 /// A topic without a recorded ACL.
-fn new_row(mirror: &str, topic: &Arc<str>, rules: &BTreeSet<AclRule>, tools: &Tools) -> Row {
+fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     let rule = rule(topic);
-    if rules.contains(&rule) {
+    let on_topic = acls.on(ResourceType::Topic, topic);
+    if on_topic.contains(&&rule) {
         let message =
             "another program created it; truemirror does not remove it when you stop the topic";
         return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(message);
     }
 
-    let mut others = rules.iter().filter(|rule| topic_of(rule).is_none());
-    let lockout_warning = if others.any(|other| other.is_about_topic(topic)) {
+    let lockout_warning = if on_topic.iter().any(|other| topic_of(other).is_none()) {
         ""
     } else {
         "the first ACL of the topic: with allow.everyone.if.no.acl.found=true it also locks out \
@@ -170,7 +172,7 @@ mod tests {
     fn a_new_acl_shows_its_removal_command_and_a_lockout_warning() {
         let topic: Arc<str> = "t".into();
         for (there, shut_out) in [(vec![], true), (vec![allow_read("t")], false)] {
-            let row = new_row("m", &topic, &there.into_iter().collect(), &tools());
+            let row = new_row("m", &topic, &Acls::new(&there), &tools());
             assert_eq!(
                 row.name,
                 "DENY WRITE on TOPIC t (LITERAL) for User:* from *"
@@ -179,7 +181,7 @@ mod tests {
             assert!(row.remark.ends_with(COMMAND), "{}", row.remark);
             assert_eq!(row.remark.contains("locks out"), shut_out, "{}", row.remark);
         }
-        let theirs = new_row("m", &topic, &[rule(&topic)].into(), &tools());
+        let theirs = new_row("m", &topic, &Acls::new(&[rule(&topic)]), &tools());
         assert_eq!(theirs.action, Action::Leave);
         assert!(theirs.remark.contains("another program created it"));
     }

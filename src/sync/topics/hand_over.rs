@@ -14,12 +14,11 @@ use std::time::Duration;
 use tracing::{info, warn};
 use truemirror_coordinator::Earlier;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::authorizer::EVERYBODY;
 use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_only::topic_of;
-use truemirror_domain::topics::write_fence::{
-    ClusterAcls, EVERYBODY, denial, is_taking_over, may_take_over,
-};
+use truemirror_domain::topics::write_fence::{ClusterAcls, denial, is_taking_over, may_take_over};
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
 use truemirror_kafka::cluster::Lane;

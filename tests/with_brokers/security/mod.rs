@@ -1,6 +1,7 @@
 //! TLS, logins, permissions and ACLs.
 
 pub(crate) mod acls;
+mod authorizer;
 pub(crate) mod connections;
 mod kerberos;
 mod permissions;

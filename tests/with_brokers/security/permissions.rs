@@ -228,6 +228,7 @@ mod long {
             &format!(
                 "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{id}.*\"]\n\
                  [mirror.acls]\ninclude = [\"TOPIC;*;*;*;User:{id}.*\"]\n\
+                 ignore_principals = [\"User:[*]\"]\n\
                  [mirror.quotas]\nsync = true\n\n[mirror.source.security]",
                 id = around.id
             ),

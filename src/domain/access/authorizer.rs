@@ -1,0 +1,338 @@
+//! Decides a request as Kafka's `StandardAuthorizer` does. Must not know why anybody asks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use super::hosts::{Hosts, Origin};
+
+/// The principal of all users. In a question it stands for a user that no ACL names.
+pub const EVERYBODY: &str = "User:*";
+
+/// The literal name that matches all resources of a type.
+pub const ALL_NAMES: &str = "*";
+
+/// The name of the only resource of the type CLUSTER.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+
+/// The answer to a request. The worst comes first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Decision {
+    Denied,
+    /// The answer depends on a setting that the brokers hide.
+    #[default]
+    Unknown,
+    Allowed,
+}
+
+/// The settings of the brokers that take part in a decision. By default they are unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// The decision about a resource without any ACL: `allow.everyone.if.no.acl.found`.
+    pub without_acl: Decision,
+    /// `super.users`. If it is hidden, each decision is that for an ordinary user.
+    pub super_users: Option<BTreeSet<Arc<str>>>,
+}
+
+impl Settings {
+    /// Reads the configs of a broker. A key is missing if it is not set, and has no value if the
+    /// broker hides it.
+    pub fn of_broker(configs: &BTreeMap<&str, Option<&str>>) -> Self {
+        let without_acl = match configs.get("allow.everyone.if.no.acl.found") {
+            Some(None) => Decision::Unknown,
+            Some(Some(value)) if value.trim().eq_ignore_ascii_case("true") => Decision::Allowed,
+            Some(Some(_)) | None => Decision::Denied,
+        };
+
+        let super_users = configs.get("super.users").unwrap_or(&Some("")).map(|list| {
+            let names = list.split(';').map(str::trim);
+            names
+                .filter(|name| !name.is_empty())
+                .map(Arc::from)
+                .collect()
+        });
+
+        Self {
+            without_acl,
+            super_users,
+        }
+    }
+}
+
+/// An ACL with its parsed host.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub rule: AclRule,
+    pub hosts: Hosts,
+}
+
+/// The ACLs of one resource pattern.
+type ByPrincipal = BTreeMap<Arc<str>, Vec<Entry>>;
+
+/// The ACLs of one resource type.
+#[derive(Clone, Debug, Default)]
+struct Patterns {
+    literal: BTreeMap<Arc<str>, ByPrincipal>,
+    prefixed: BTreeMap<Arc<str>, ByPrincipal>,
+    /// The lengths of the keys of `prefixed`. A name needs one look-up for each.
+    prefix_lengths: BTreeSet<usize>,
+}
+
+impl Patterns {
+    fn matching<'p>(&'p self, name: &str) -> Vec<&'p ByPrincipal> {
+        let mut matching = Vec::from_iter(self.literal.get(name));
+        if name != ALL_NAMES {
+            matching.extend(self.literal.get(ALL_NAMES));
+        }
+
+        let lengths = self.prefix_lengths.range(..=name.len());
+        let prefixes = lengths.filter_map(|length| name.get(..*length));
+        matching.extend(prefixes.filter_map(|prefix| self.prefixed.get(prefix)));
+        matching
+    }
+}
+
+/// The ACLs of a cluster, by resource.
+#[derive(Clone, Debug, Default)]
+pub struct Acls(BTreeMap<ResourceType, Patterns>);
+
+impl Acls {
+    pub fn new<'r>(rules: impl IntoIterator<Item = &'r AclRule>) -> Self {
+        let mut acls = Self::default();
+        for rule in rules {
+            acls.insert(rule.clone());
+        }
+        acls
+    }
+
+    pub fn insert(&mut self, rule: AclRule) {
+        let patterns = self.0.entry(rule.resource_type).or_default();
+        let by_name = match rule.pattern_type {
+            PatternType::Literal => &mut patterns.literal,
+            PatternType::Prefixed => {
+                patterns.prefix_lengths.insert(rule.resource_name.len());
+                &mut patterns.prefixed
+            }
+        };
+
+        let by_principal = by_name.entry(Arc::clone(&rule.resource_name)).or_default();
+        let entries = by_principal.entry(Arc::clone(&rule.principal)).or_default();
+        let hosts = Hosts::parse(&rule.host);
+        entries.push(Entry { rule, hosts });
+    }
+
+    /// All ACLs of a resource type.
+    pub fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &AclRule> {
+        let patterns = self.0.get(&kind).into_iter();
+        patterns
+            .flat_map(|patterns| patterns.literal.values().chain(patterns.prefixed.values()))
+            .flat_map(rules)
+    }
+
+    /// The ACLs that apply to a resource, for any principal.
+    pub fn on(&self, kind: ResourceType, name: &str) -> Vec<&AclRule> {
+        let matching = self.matching(kind, name);
+        matching.into_iter().flat_map(rules).collect()
+    }
+
+    /// True if any ACL applies to the resource. Otherwise [`Settings::without_acl`] decides.
+    pub fn guards(&self, kind: ResourceType, name: &str) -> bool {
+        !self.matching(kind, name).is_empty()
+    }
+
+    fn matching(&self, kind: ResourceType, name: &str) -> Vec<&ByPrincipal> {
+        let patterns = self.0.get(&kind);
+        patterns.map_or_else(Vec::new, |patterns| patterns.matching(name))
+    }
+}
+
+fn rules(by_principal: &ByPrincipal) -> impl Iterator<Item = &AclRule> {
+    by_principal.values().flatten().map(|entry| &entry.rule)
+}
+
+/// Everything by which a cluster decides.
+#[derive(Clone, Debug)]
+pub struct Authorizer {
+    pub acls: Acls,
+    pub settings: Settings,
+}
+
+impl Authorizer {
+    /// A cluster without an authorizer allows everything.
+    pub fn absent() -> Self {
+        Self {
+            acls: Acls::default(),
+            settings: Settings {
+                without_acl: Decision::Allowed,
+                super_users: Some(BTreeSet::new()),
+            },
+        }
+    }
+
+    pub fn rights(&self, principal: &str, kind: ResourceType, name: &str) -> Rights<'_> {
+        let matching = self.acls.matching(kind, name);
+
+        let mut entries = Vec::new();
+        for by_principal in &matching {
+            entries.extend(by_principal.get(principal).into_iter().flatten());
+            if principal != EVERYBODY {
+                entries.extend(by_principal.get(EVERYBODY).into_iter().flatten());
+            }
+        }
+
+        let super_users = self.settings.super_users.as_ref();
+        Rights {
+            entries,
+            is_guarded: !matching.is_empty(),
+            is_super_user: super_users.is_some_and(|users| users.contains(principal)),
+            without_acl: self.settings.without_acl,
+        }
+    }
+}
+
+/// The rights of one principal on one resource.
+#[derive(Debug)]
+pub struct Rights<'a> {
+    /// The ACLs of the resource for this principal, and for all users.
+    pub entries: Vec<&'a Entry>,
+    /// The resource has an ACL, for whichever principal.
+    pub is_guarded: bool,
+    is_super_user: bool,
+    without_acl: Decision,
+}
+
+impl Rights<'_> {
+    /// The decision of Kafka's `StandardAuthorizerData.authorize`.
+    pub fn authorize(&self, operation: Operation, origin: Origin) -> Decision {
+        if self.is_super_user {
+            return Decision::Allowed;
+        }
+        if !self.is_guarded {
+            return self.without_acl;
+        }
+
+        let mut decision = Decision::Denied;
+        for Entry { rule, hosts } in &self.entries {
+            if !hosts.contains(origin) {
+                continue;
+            }
+            if denies(rule, operation) {
+                return Decision::Denied;
+            }
+            if allows(rule, operation) {
+                decision = Decision::Allowed;
+            }
+        }
+        decision
+    }
+}
+
+/// True if the ACL allows the operation, or an operation that implies it.
+pub fn allows(rule: &AclRule, operation: Operation) -> bool {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+
+    let is_implied = matches!(
+        (rule.operation, operation),
+        (All, _) | (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    rule.permission == Permission::Allow && (rule.operation == operation || is_implied)
+}
+
+/// A denial implies nothing: a user who is denied Read may still describe the resource.
+fn denies(rule: &AclRule, operation: Operation) -> bool {
+    rule.permission == Permission::Deny && [operation, Operation::All].contains(&rule.operation)
+}
+
+/// ACLs from a text for tests: `user operation name [host]`, with commas between them. `!` in front
+/// of the user denies. `g:` begins a group, `x:` a transactional id, and `+` ends a prefix.
+#[cfg(any(test, feature = "testing"))]
+pub fn example_rules(text: &str) -> Vec<AclRule> {
+    let rule = |text: &str| {
+        let mut words = text.split_whitespace();
+        let user = words.next()?;
+        let operation = Operation::from_name(words.next()?)?;
+        let resource = words.next()?;
+
+        let (resource_type, name) = match resource.split_once(':') {
+            Some(("g", name)) => (ResourceType::Group, name),
+            Some((_, name)) => (ResourceType::TransactionalId, name),
+            None => (ResourceType::Topic, resource),
+        };
+        let (pattern_type, name) = match name.strip_suffix('+') {
+            Some(prefix) => (PatternType::Prefixed, prefix),
+            None => (PatternType::Literal, name),
+        };
+        let (permission, user) = match user.strip_prefix('!') {
+            Some(user) => (Permission::Deny, user),
+            None => (Permission::Allow, user),
+        };
+
+        Some(AclRule {
+            resource_type,
+            resource_name: name.into(),
+            pattern_type,
+            principal: format!("User:{user}").into(),
+            host: words.next().unwrap_or("*").into(),
+            operation,
+            permission,
+        })
+    };
+    text.split(',').filter_map(rule).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Decision::{Allowed, Denied, Unknown};
+    use super::*;
+
+    fn decide(acls: &str, settings: Settings, operation: &str) -> Decision {
+        let authorizer = Authorizer {
+            acls: Acls::new(&example_rules(acls)),
+            settings,
+        };
+        let rights = authorizer.rights("User:a", ResourceType::Topic, "orders");
+        let origin = Origin::Address([10, 0, 0, 1].into());
+        rights.authorize(Operation::from_name(operation).unwrap(), origin)
+    }
+
+    #[test]
+    fn a_request_needs_an_allowance_and_no_denial() {
+        for (acls, operation, expected) in [
+            ("a read orders", "read", Allowed),
+            ("a read orders", "write", Denied),
+            ("* all *", "write", Allowed),
+            ("a read ord+, b read o+", "read", Allowed),
+            ("a read orders+", "read", Allowed),
+            ("a all *, !* read o+", "read", Denied),
+            ("a delete orders", "describe", Allowed),
+            ("a create orders", "describe", Denied),
+            ("a alter_configs orders", "describe_configs", Allowed),
+            ("a all orders, !a read orders", "describe", Allowed),
+            ("a read orders 10.0.0.2", "read", Denied),
+            ("a read orders, !a all orders 10.0.0.2", "read", Allowed),
+            ("a read orders, !a all orders 10.0.0.0/8", "read", Denied),
+            // Any ACL of a resource closes it, and only a resource without ACLs has the default.
+            ("!b write orders", "read", Denied),
+            ("a read ord, a read *+, a read g:orders", "read", Unknown),
+        ] {
+            let decision = decide(acls, Settings::default(), operation);
+            assert_eq!(decision, expected, "{acls}: {operation}");
+        }
+    }
+
+    #[test]
+    fn a_hidden_setting_is_unknown_and_a_missing_setting_has_its_default() {
+        let open = "allow.everyone.if.no.acl.found";
+        for (acls, key, value, expected) in [
+            ("", "other", None, Denied),
+            ("", open, None, Unknown),
+            ("", open, Some(" TRUE"), Allowed),
+            ("", open, Some("false"), Denied),
+            ("!a all *", "super.users", Some("User:b; User:a"), Allowed),
+            ("!a all *", "super.users", None, Denied),
+        ] {
+            let settings = Settings::of_broker(&[(key, value)].into());
+            assert_eq!(decide(acls, settings, "read"), expected, "{key}={value:?}");
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Judges one principal: first its topics, and then the groups and transactional ids that it needs
+//! for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+
+use super::names::{Marks, Names, Run};
+use super::outcome::{BothRights, Doubt, Outcome};
+use super::tally::{CommonLoss, Loss, Need, Tally};
+use crate::access::acls::{AclRule, Operation};
+
+/// The further operations on a topic. Create is not among them, because the copy exists.
+const OTHERS_ON_TOPIC: [Operation; 5] = [
+    Operation::Delete,
+    Operation::Alter,
+    Operation::AlterConfigs,
+    Operation::DescribeConfigs,
+    Operation::Describe,
+];
+
+/// A principal, with the topics that it may use at the source.
+pub(super) struct Client<'a> {
+    principal: &'a str,
+    /// The loss that a refused right of this principal is.
+    refusal: Loss,
+    reads: Vec<Run>,
+    writes: Vec<Run>,
+    /// The topics that an ACL lets this principal read or write by its name.
+    named: Vec<Run>,
+    /// The part of `reads` that the destination may allow too.
+    still_reads: Vec<Run>,
+}
+
+/// The fate of a client's groups, or of its transactional ids.
+#[derive(Default)]
+struct Identities<'a> {
+    /// The client may keep at least one name.
+    keeps_one: bool,
+    /// The ACLs that name the client, and of whose names the destination refuses every one.
+    void_grants: BTreeSet<&'a AclRule>,
+    /// One example for each doubt.
+    doubts: BTreeMap<Doubt, AclRule>,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn new(principal: &'a str, refusal: Loss) -> Self {
+        Self {
+            principal,
+            refusal,
+            reads: Vec::new(),
+            writes: Vec::new(),
+            named: Vec::new(),
+            still_reads: Vec::new(),
+        }
+    }
+
+    pub(super) fn judge_topics(&mut self, topics: &Names<'a>, tally: &mut Tally) {
+        for run in topics.runs(self.principal) {
+            let rights = topics.rights(self.principal, &run);
+            let outcomes = [Operation::Read, Operation::Write]
+                .map(|operation| self.judge_use(topics, &run, &rights, operation, tally));
+
+            // One finding about a topic is enough.
+            let is_safe = |outcome: &Outcome| matches!(outcome, Outcome::Unused | Outcome::Kept);
+            if outcomes.iter().all(is_safe)
+                && !rights.is_like_everybody()
+                && let Some(operation) = rights.first_loss(&OTHERS_ON_TOPIC)
+            {
+                let right = topics.right(self.principal, &run, operation);
+                tally.lose_rights(Loss::Doubtful(Doubt::OtherOperation), [right], &[run]);
+            }
+        }
+    }
+
+    /// Judges Read or Write on a run of topics.
+    fn judge_use(
+        &mut self,
+        topics: &Names<'a>,
+        run: &Run,
+        rights: &BothRights<'a>,
+        operation: Operation,
+        tally: &mut Tally,
+    ) -> Outcome {
+        let outcome = rights.outcome(operation);
+        if outcome == Outcome::Unused {
+            return outcome;
+        }
+
+        let runs = slice::from_ref(run);
+        let own_grants = rights.own_grants(operation);
+        let (need, used) = match operation {
+            Operation::Read => (Need::Read, &mut self.reads),
+            _ => (Need::Write, &mut self.writes),
+        };
+        used.push(run.clone());
+        if !own_grants.is_empty() {
+            self.named.push(run.clone());
+        }
+
+        if outcome != Outcome::Refused {
+            tally.keep(need, runs);
+            if need == Need::Read {
+                self.still_reads.push(run.clone());
+            }
+        }
+
+        let right = || topics.right(self.principal, run, operation);
+        match outcome {
+            Outcome::Unused | Outcome::Kept => {}
+            // The judgement of `User:*` has this loss.
+            _ if rights.is_like_everybody() => {}
+            Outcome::Doubtful(doubt) => tally.lose_rights(Loss::Doubtful(doubt), [right()], runs),
+            Outcome::Refused if own_grants.is_empty() => tally.lose_common_right(CommonLoss {
+                need,
+                right: right(),
+                topics: runs.to_vec(),
+            }),
+            Outcome::Refused => {
+                tally.lose_rights(self.refusal, narrowed(own_grants, operation), runs);
+            }
+        }
+        outcome
+    }
+
+    /// The topics that the principal may read or write at the source.
+    pub(super) fn topics(&self) -> Vec<Run> {
+        [self.reads.as_slice(), &self.writes].concat()
+    }
+
+    pub(super) fn judge_groups(&self, groups: &Names<'a>, tally: &mut Tally) {
+        let others = [Operation::Delete];
+        let mut found = self.identities(groups, Operation::Read, &others, &self.reads);
+
+        if found.keeps_one {
+            tally.keep(Need::Group, &self.still_reads);
+        } else if found.void_grants.is_empty()
+            && let Some(right) = found.doubts.remove(&Doubt::Narrowed)
+        {
+            tally.lose_common_right(CommonLoss {
+                need: Need::Group,
+                right,
+                topics: self.reads.clone(),
+            });
+        }
+        self.report(found, Operation::Read, &self.reads, tally);
+    }
+
+    /// Most producers have no transactions, so the loss of a right of all users is only a doubt.
+    pub(super) fn judge_transactional_ids(&self, ids: &Names<'a>, tally: &mut Tally) {
+        let others = [Operation::TwoPhaseCommit];
+        let found = self.identities(ids, Operation::Write, &others, &self.writes);
+        self.report(found, Operation::Write, &self.writes, tally);
+    }
+
+    pub(super) fn judge_missing_login(&self, tally: &mut Tally) {
+        let topics = self.topics();
+        if !self.named.is_empty() {
+            let loss = match self.refusal {
+                Loss::Refused => Loss::WithoutLogin,
+                _ => Loss::Doubtful(Doubt::Login),
+            };
+            tally.lose_login(loss, self.principal, &self.named);
+        } else if !topics.is_empty() {
+            tally.lose_login(Loss::Doubtful(Doubt::Login), self.principal, &topics);
+        }
+    }
+
+    /// `topics` are those for which a client needs one of the names.
+    fn identities(
+        &self,
+        names: &Names<'a>,
+        operation: Operation,
+        other_operations: &[Operation],
+        topics: &[Run],
+    ) -> Identities<'a> {
+        let mut found = Identities::default();
+        let is_named = !self.named.is_empty();
+        if topics.is_empty() && !is_named {
+            return found;
+        }
+
+        let mut living_grants = BTreeSet::new();
+        for run in names.runs(self.principal) {
+            let rights = names.rights(self.principal, &run);
+            let outcome = rights.outcome(operation);
+            let own_grants = rights.own_grants(operation);
+            if outcome == Outcome::Unused || (topics.is_empty() && own_grants.is_empty()) {
+                continue;
+            }
+
+            if outcome != Outcome::Refused {
+                found.keeps_one = true;
+                living_grants.extend(own_grants);
+            } else if is_named {
+                found.void_grants.extend(own_grants);
+            }
+
+            // The judgement of `User:*` has the losses of a client that no ACL tells from others.
+            if !is_named && rights.is_like_everybody() {
+                continue;
+            }
+            let (doubt, lost_operation) = match outcome {
+                Outcome::Refused => (Doubt::Narrowed, Some(operation)),
+                Outcome::Doubtful(doubt) => (doubt, Some(operation)),
+                Outcome::Kept | Outcome::Unused => {
+                    (Doubt::OtherOperation, rights.first_loss(other_operations))
+                }
+            };
+            if let Some(operation) = lost_operation {
+                let example = || names.right(self.principal, &run, operation);
+                found.doubts.entry(doubt).or_insert_with(example);
+            }
+        }
+
+        found
+            .void_grants
+            .retain(|grant| !living_grants.contains(grant));
+        found
+    }
+
+    /// No ACL tells for which topics a client uses a name, so a loss concerns all of them.
+    fn report(
+        &self,
+        mut found: Identities<'a>,
+        operation: Operation,
+        topics: &[Run],
+        tally: &mut Tally,
+    ) {
+        if !found.void_grants.is_empty() {
+            let rights = narrowed(found.void_grants, operation);
+            tally.lose_rights(self.refusal, rights, &self.named);
+
+            // The principal may be no client of the topics that it can use only as any user.
+            let mut named = Marks::default();
+            named.mark(&self.named);
+            let others = named.split(topics).unmarked;
+            if let Some(right) = found.doubts.remove(&Doubt::Narrowed)
+                && !others.is_empty()
+            {
+                tally.lose_rights(Loss::Doubtful(Doubt::Narrowed), [right], &others);
+            }
+        }
+
+        for (doubt, right) in found.doubts {
+            let concerned = [topics, &self.named].concat();
+            tally.lose_rights(Loss::Doubtful(doubt), [right], &concerned);
+        }
+    }
+}
+
+/// The ACLs, each only for this operation.
+fn narrowed<'r>(
+    grants: impl IntoIterator<Item = &'r AclRule>,
+    operation: Operation,
+) -> impl Iterator<Item = AclRule> {
+    grants.into_iter().map(move |grant| AclRule {
+        operation,
+        ..grant.clone()
+    })
+}

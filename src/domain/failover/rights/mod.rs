@@ -1,0 +1,137 @@
+//! Compares the rights of applications at both clusters. Must not send requests, nor decide a
+//! single request: `access::authorizer` does.
+//!
+//! ACLs show what a principal may do, and not what it does. So a lost right is a refusal only if
+//! an ACL of the source gives it to a client of the topics by name, or if no client keeps it. Each
+//! other loss is a [`Doubt`].
+
+mod client;
+mod names;
+mod outcome;
+mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use self::client::Client;
+use self::names::Names;
+pub use self::outcome::Doubt;
+pub use self::tally::{Comparison, Gap};
+use self::tally::{Loss, Tally};
+use crate::access::acls::{Operation, ResourceType};
+use crate::access::authorizer::{Authorizer, EVERYBODY, allows};
+use crate::side::{BySide, Side};
+
+/// The facts of a comparison.
+pub struct Facts<'f> {
+    /// The authorizers as they would be after a switch.
+    pub authorizers: BySide<&'f Authorizer>,
+    pub topics: &'f BTreeSet<Arc<str>>,
+    pub state_topic: &'f str,
+    /// The principals of truemirror's logins. Brokers can map a login to another principal.
+    pub own_principals: BySide<Option<&'f str>>,
+    /// True for a principal that need not work at the destination.
+    pub is_ignored: &'f dyn Fn(&str) -> bool,
+    /// The principals that can log in at the source, and not at the destination.
+    pub without_login: &'f BTreeSet<Arc<str>>,
+}
+
+/// Finds what the applications of some topics lose in a switch.
+pub fn compare(facts: &Facts<'_>) -> Comparison {
+    let topics = Names::new(ResourceType::Topic, facts.topics, facts.authorizers);
+    let groups = Names::all_possible(ResourceType::Group, facts.authorizers);
+    let ids = Names::all_possible(ResourceType::TransactionalId, facts.authorizers);
+    let own = OwnPrincipals::of(facts);
+
+    // `User:*` stands for all users that no ACL names.
+    let mut principals = BTreeSet::from([EVERYBODY]);
+    principals.extend(topics.principals());
+    principals.extend(groups.principals());
+    principals.extend(ids.principals());
+    principals.extend(facts.without_login.iter().map(|principal| &**principal));
+
+    let mut tally = Tally::default();
+    for principal in principals.difference(&own.certain).copied() {
+        let refusal = if own.possible.contains(principal) {
+            Loss::Doubtful(Doubt::OwnPrincipal)
+        } else {
+            Loss::Refused
+        };
+        let mut client = Client::new(principal, refusal);
+
+        if (facts.is_ignored)(principal) {
+            client.judge_topics(&topics, &mut Tally::default());
+        } else {
+            client.judge_topics(&topics, &mut tally);
+            client.judge_groups(&groups, &mut tally);
+            client.judge_transactional_ids(&ids, &mut tally);
+            if facts.without_login.contains(principal) {
+                client.judge_missing_login(&mut tally);
+            }
+        }
+        tally.account_for(&client.topics());
+    }
+
+    // An unknown client works where everybody may read and write.
+    let mut harmless = topics.runs(EVERYBODY);
+    if !(facts.is_ignored)(EVERYBODY) {
+        harmless.retain(|run| {
+            let rights = topics.rights(EVERYBODY, run);
+            rights.is_open_at_destination(Operation::Read)
+                && rights.is_open_at_destination(Operation::Write)
+        });
+    }
+    tally.account_for(&harmless);
+
+    tally.finish(&topics)
+}
+
+/// The principals that belong to truemirror, and not to an application.
+struct OwnPrincipals<'f> {
+    certain: BTreeSet<&'f str>,
+    possible: BTreeSet<&'f str>,
+}
+
+impl<'f> OwnPrincipals<'f> {
+    /// Only truemirror writes the state topic, so an ACL that allows this by name gives a mapped
+    /// principal away. At a source truemirror may only need Read, which other tools can have too.
+    fn of(facts: &Facts<'f>) -> Self {
+        let state_topic_users = |side: Side, operation| -> BTreeSet<&'f str> {
+            let authorizer: &'f Authorizer = facts.authorizers[side];
+            let rules = authorizer.acls.on(ResourceType::Topic, facts.state_topic);
+            rules
+                .into_iter()
+                .filter(|rule| &*rule.resource_name == facts.state_topic && allows(rule, operation))
+                .map(|rule| &*rule.principal)
+                .filter(|principal| *principal != EVERYBODY)
+                .collect()
+        };
+        let mut at = BySide::from_fn(|side| state_topic_users(side, Operation::Write));
+        at.source.extend(facts.own_principals.source);
+        at.destination.extend(facts.own_principals.destination);
+
+        // An application of the source can have the name that truemirror has at the destination.
+        let source_acls = facts.authorizers.source.acls.of_type(ResourceType::Topic);
+        let named_at_source: BTreeSet<&str> = source_acls.map(|rule| &*rule.principal).collect();
+        let only_at_destination = at.destination.difference(&named_at_source);
+
+        let is_recognised = !at.source.is_disjoint(&named_at_source);
+        let possible = if is_recognised {
+            BTreeSet::new()
+        } else {
+            state_topic_users(Side::Source, Operation::Read)
+        };
+
+        Self {
+            certain: at
+                .source
+                .iter()
+                .chain(only_at_destination)
+                .copied()
+                .collect(),
+            possible,
+        }
+    }
+}

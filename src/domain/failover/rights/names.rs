@@ -1,0 +1,237 @@
+//! Divides the resources of one type into runs on which a principal has the same rights. A
+//! comparison judges one name of each run, so its cost follows the number of ACLs, and not the
+//! number of principals times that of the topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::outcome::BothRights;
+use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::access::authorizer::{ALL_NAMES, Authorizer, EVERYBODY};
+use crate::access::hosts::Hosts;
+use crate::side::BySide;
+
+/// A prefix with this ending stands for all names with that prefix which no longer pattern matches.
+const ANY_ENDING: char = '\0';
+
+/// Positions in [`Names`].
+pub(super) type Run = Range<usize>;
+
+pub(super) struct Names<'a> {
+    kind: ResourceType,
+    authorizers: BySide<&'a Authorizer>,
+    /// Sorted by class, and within a class by name.
+    names: Vec<Arc<str>>,
+    /// The names of a class have equal [`CommonRights`] at each cluster.
+    classes: Vec<Run>,
+    /// The ACLs of both clusters, by their principal.
+    named_acls: BTreeMap<&'a str, Vec<&'a AclRule>>,
+}
+
+/// The ACLs of a resource that bind all users, without their patterns.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CommonRights {
+    is_guarded: bool,
+    entries: BTreeSet<(Permission, Operation, Hosts)>,
+}
+
+impl CommonRights {
+    fn on(authorizer: &Authorizer, kind: ResourceType, name: &str) -> Self {
+        let rights = authorizer.rights(EVERYBODY, kind, name);
+        let entries = rights.entries.iter();
+        Self {
+            is_guarded: rights.is_guarded,
+            entries: entries
+                .map(|entry| (entry.rule.permission, entry.rule.operation, entry.hosts))
+                .collect(),
+        }
+    }
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn new(
+        kind: ResourceType,
+        sorted_names: &BTreeSet<Arc<str>>,
+        authorizers: BySide<&'a Authorizer>,
+    ) -> Self {
+        let mut by_class: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for name in sorted_names {
+            let class = authorizers.map(|authorizer| CommonRights::on(authorizer, kind, name));
+            by_class.entry(class).or_default().push(Arc::clone(name));
+        }
+
+        let mut names = Vec::new();
+        let mut classes = Vec::new();
+        for members in by_class.into_values() {
+            let start = names.len();
+            names.extend(members);
+            classes.push(start..names.len());
+        }
+
+        let mut named_acls: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for rule in acls_of_both(authorizers, kind) {
+            if &*rule.principal != EVERYBODY {
+                named_acls.entry(&*rule.principal).or_default().push(rule);
+            }
+        }
+
+        Self {
+            kind,
+            authorizers,
+            names,
+            classes,
+            named_acls,
+        }
+    }
+
+    /// One name for each set of resources that the ACLs tell apart. An application can choose any
+    /// name for a group or a transactional id.
+    pub(super) fn all_possible(kind: ResourceType, authorizers: BySide<&'a Authorizer>) -> Self {
+        let mut names = BTreeSet::from([Arc::from(ANY_ENDING.to_string())]);
+        for rule in acls_of_both(authorizers, kind) {
+            let name = &rule.resource_name;
+            match rule.pattern_type {
+                PatternType::Literal if &**name == ALL_NAMES => continue,
+                PatternType::Literal => names.insert(Arc::clone(name)),
+                PatternType::Prefixed => names.insert(format!("{name}{ANY_ENDING}").into()),
+            };
+        }
+        Self::new(kind, &names, authorizers)
+    }
+
+    pub(super) fn all(&self) -> &[Arc<str>] {
+        &self.names
+    }
+
+    /// The principals that an ACL of this type names at either cluster.
+    pub(super) fn principals(&self) -> impl Iterator<Item = &'a str> {
+        self.named_acls.keys().copied()
+    }
+
+    /// Covers all names. Each ACL of the principal applies to a whole run, or to no name in it.
+    pub(super) fn runs(&self, principal: &str) -> Vec<Run> {
+        let rules = self
+            .named_acls
+            .get(principal)
+            .map_or(&[][..], Vec::as_slice);
+
+        let mut borders = BTreeSet::new();
+        for class in &self.classes {
+            borders.extend([class.start, class.end]);
+            for rule in rules {
+                let matched = self.matched_by(rule, class);
+                if !matched.is_empty() {
+                    borders.extend([matched.start, matched.end]);
+                }
+            }
+        }
+
+        let ends = borders.iter().skip(1);
+        let runs = borders.iter().zip(ends);
+        runs.map(|(start, end)| *start..*end).collect()
+    }
+
+    /// The names of a class are sorted, so the names that an ACL matches follow each other.
+    fn matched_by(&self, rule: &AclRule, class: &Run) -> Run {
+        if rule.pattern_type == PatternType::Literal && &*rule.resource_name == ALL_NAMES {
+            return class.clone();
+        }
+
+        let names = self.names.get(class.clone()).unwrap_or_default();
+        let is_before = |name: &Arc<str>| *name < rule.resource_name;
+        let start = names.partition_point(is_before);
+        let end = names.partition_point(|name| is_before(name) || rule.is_about(self.kind, name));
+        class.start + start..class.start + end
+    }
+
+    pub(super) fn rights(&self, principal: &'a str, run: &Run) -> BothRights<'a> {
+        let name = self.first_of(run);
+        let rights = self
+            .authorizers
+            .map(|authorizer| authorizer.rights(principal, self.kind, name));
+        BothRights::new(principal, rights)
+    }
+
+    /// The ACL that allows the operation on the first name of the run.
+    pub(super) fn right(&self, principal: &str, run: &Run, operation: Operation) -> AclRule {
+        let first = self.first_of(run);
+        let (pattern_type, name) = match first.strip_suffix(ANY_ENDING) {
+            Some("") => (PatternType::Literal, ALL_NAMES),
+            Some(prefix) => (PatternType::Prefixed, prefix),
+            None => (PatternType::Literal, first),
+        };
+
+        AclRule {
+            resource_type: self.kind,
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            host: "*".into(),
+            operation,
+            permission: Permission::Allow,
+        }
+    }
+
+    fn first_of(&self, run: &Run) -> &str {
+        self.names.get(run.start).map_or("", |name| name)
+    }
+}
+
+fn acls_of_both(
+    authorizers: BySide<&Authorizer>,
+    kind: ResourceType,
+) -> impl Iterator<Item = &AclRule> {
+    let at_source = authorizers.source.acls.of_type(kind);
+    at_source.chain(authorizers.destination.acls.of_type(kind))
+}
+
+/// A set of positions in [`Names`].
+#[derive(Debug, Default)]
+pub(super) struct Marks(Vec<bool>);
+
+/// The parts of some runs, by their marks.
+#[derive(Debug, Default)]
+pub(super) struct Split {
+    pub(super) marked: Vec<Run>,
+    pub(super) unmarked: Vec<Run>,
+}
+
+impl Marks {
+    pub(super) fn mark(&mut self, runs: &[Run]) {
+        for run in runs {
+            if self.0.len() < run.end {
+                self.0.resize(run.end, false);
+            }
+            self.0.get_mut(run.clone()).unwrap_or_default().fill(true);
+        }
+    }
+
+    pub(super) fn split(&self, runs: &[Run]) -> Split {
+        let mut split = Split::default();
+        for position in runs.iter().cloned().flatten() {
+            let parts = if self.has(position) {
+                &mut split.marked
+            } else {
+                &mut split.unmarked
+            };
+            match parts.last_mut() {
+                Some(last) if last.end == position => last.end += 1,
+                _ => parts.push(position..position + 1),
+            }
+        }
+        split
+    }
+
+    pub(super) fn names_in(&self, names: &Names<'_>) -> BTreeSet<Arc<str>> {
+        let numbered = names.all().iter().enumerate();
+        numbered
+            .filter(|(position, _)| self.has(*position))
+            .map(|(_, name)| Arc::clone(name))
+            .collect()
+    }
+
+    fn has(&self, position: usize) -> bool {
+        self.0.get(position) == Some(&true)
+    }
+}

@@ -1,0 +1,131 @@
+//! Compares the rights of one principal on one resource at both clusters, from all hosts.
+
+use std::collections::BTreeSet;
+
+use crate::access::acls::{AclRule, Operation};
+use crate::access::authorizer::{Decision, EVERYBODY, Rights, allows};
+use crate::access::hosts::{Hosts, Origin};
+use crate::side::BySide;
+
+/// Why the ACLs do not tell whether an application works at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    /// The resource has no ACL at the source, which may then allow it to everybody.
+    OpenSource,
+    /// The resource has no ACL at the destination, which hides whether it then allows everybody.
+    OpenDestination,
+    /// The result depends on the address of the client.
+    Hosts,
+    /// The destination gives only a part of a right for all users, or for many names.
+    Narrowed,
+    /// The destination lacks an operation that plain producers and consumers do not need.
+    OtherOperation,
+    /// The destination lacks the login of a user who has only the rights of all users.
+    Login,
+    /// The principal that lacks a right may be truemirror's.
+    OwnPrincipal,
+}
+
+/// The fate of an operation in a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The source refuses the operation.
+    Unused,
+    Kept,
+    Doubtful(Doubt),
+    /// The source allows the operation, and the destination refuses it from every host.
+    Refused,
+}
+
+pub(super) struct BothRights<'a> {
+    principal: &'a str,
+    rights: BySide<Rights<'a>>,
+    /// One origin for each set of clients that the ACLs tell apart.
+    origins: BTreeSet<Origin>,
+}
+
+impl<'a> BothRights<'a> {
+    pub(super) fn new(principal: &'a str, rights: BySide<Rights<'a>>) -> Self {
+        let entries = rights.iter().flat_map(|(_, rights)| &rights.entries);
+        let mut origins = BTreeSet::from([Origin::Elsewhere]);
+        origins.extend(entries.flat_map(|entry| entry.hosts.borders()));
+
+        Self {
+            principal,
+            rights,
+            origins,
+        }
+    }
+
+    pub(super) fn outcome(&self, operation: Operation) -> Outcome {
+        let at_source = |origin: &Origin| decide(&self.rights.source, operation, *origin);
+        let at_destination = |origin: &Origin| decide(&self.rights.destination, operation, *origin);
+
+        let origins = self.origins.iter();
+        let used = origins.filter(|origin| at_source(origin) != Decision::Denied);
+        let Some(worst) = used.map(at_destination).min() else {
+            return Outcome::Unused;
+        };
+
+        // A client can have another address after a switch, so a right from any host leaves hope.
+        let is_denied = |origin| at_destination(origin) == Decision::Denied;
+        match worst {
+            Decision::Allowed if self.needs_network(operation) => Outcome::Doubtful(Doubt::Hosts),
+            Decision::Allowed => Outcome::Kept,
+            _ if !self.rights.source.is_guarded => Outcome::Doubtful(Doubt::OpenSource),
+            Decision::Unknown => Outcome::Doubtful(Doubt::OpenDestination),
+            Decision::Denied if self.origins.iter().all(is_denied) => Outcome::Refused,
+            Decision::Denied => Outcome::Doubtful(Doubt::Hosts),
+        }
+    }
+
+    /// The first of these operations that the principal may lose.
+    pub(super) fn first_loss(&self, operations: &[Operation]) -> Option<Operation> {
+        let is_safe =
+            |operation| matches!(self.outcome(operation), Outcome::Unused | Outcome::Kept);
+        operations.iter().copied().find(|one| !is_safe(*one))
+    }
+
+    /// True if the destination allows the operation to the principal, whatever the source does.
+    pub(super) fn is_open_at_destination(&self, operation: Operation) -> bool {
+        let decision = |origin: &Origin| decide(&self.rights.destination, operation, *origin);
+        self.origins.iter().map(decision).min() == Some(Decision::Allowed)
+    }
+
+    /// The ACLs of the source that allow the operation to the principal by its name.
+    pub(super) fn own_grants(&self, operation: Operation) -> Vec<&'a AclRule> {
+        let entries = self.rights.source.entries.iter().copied();
+        entries
+            .map(|entry| &entry.rule)
+            .filter(|rule| &*rule.principal != EVERYBODY && allows(rule, operation))
+            .collect()
+    }
+
+    /// True if the principal has a name, but no ACL of the resource tells it from other users.
+    pub(super) fn is_like_everybody(&self) -> bool {
+        let mut entries = self.rights.iter().flat_map(|(_, rights)| &rights.entries);
+        self.principal != EVERYBODY && entries.all(|entry| &*entry.rule.principal == EVERYBODY)
+    }
+
+    /// Brokers before Kafka 4.4 accept an ACL for a network, but match no client with it. Brokers
+    /// do not tell their version.
+    fn needs_network(&self, operation: Operation) -> bool {
+        let rights = &self.rights.destination;
+        let has_network = rights.entries.iter().any(|entry| {
+            matches!(entry.hosts, Hosts::Network { .. }) && allows(&entry.rule, operation)
+        });
+        has_network && decide(rights, operation, Origin::Elsewhere) != Decision::Allowed
+    }
+}
+
+/// A client looks up the leader or the coordinator before it reads or writes. That needs Describe,
+/// which an ACL can deny on its own.
+fn decide(rights: &Rights<'_>, operation: Operation, origin: Origin) -> Decision {
+    let decision = rights.authorize(operation, origin);
+    match operation {
+        Operation::Read | Operation::Write => {
+            decision.min(rights.authorize(Operation::Describe, origin))
+        }
+        _ => decision,
+    }
+}
