@@ -241,7 +241,12 @@ fn count_findings(verdicts: &[Verdict], metrics: &Metrics) {
 /// and still hold.
 fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
     // The other findings have their own lines in the log.
-    const CODES: [Code; 3] = [Code::NoProcess, Code::RightsMissing, Code::IncompleteCopy];
+    const CODES: [Code; 4] = [
+        Code::NoProcess,
+        Code::RightsMissing,
+        Code::TopicHidden,
+        Code::IncompleteCopy,
+    ];
 
     let mut current = BTreeSet::new();
     for verdict in verdicts {

@@ -20,6 +20,7 @@ mod load;
 mod location;
 mod placeholders;
 mod properties;
+mod scope;
 mod security;
 mod security_keys;
 mod servers;
@@ -57,6 +58,7 @@ pub use self::location::{Location, Property, PropertyError, SecretSource};
 pub use self::properties::{
     Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
 };
+pub use self::scope::Scope;
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, ToSecurity,
     TokenOrigin,

@@ -72,7 +72,10 @@ impl MirrorView<'_> {
             }
         }
 
-        self.check_copies(&moving, &ended, &mut problems).await;
+        // A hidden topic looks like a deleted one, and the remedy for that would delete its copy.
+        let hidden = self.hidden_topics().await;
+        let explained = ended.union(&hidden.may_exist).cloned().collect();
+        self.check_copies(&moving, &explained, &mut problems).await;
         for name in &ended {
             problems.add(name, UnreadyCause::Ended.into());
         }
@@ -87,7 +90,7 @@ impl MirrorView<'_> {
             let finding = self.topic_finding(&cause, &affected.detail, &affected.topics);
             finding.about(affected.topics)
         });
-        (findings.collect(), moving)
+        (findings.chain(hidden.findings).collect(), moving)
     }
 
     fn apply_plan(
@@ -133,7 +136,13 @@ impl MirrorView<'_> {
     }
 
     /// Finds the problems of the topics that would move, and of those that the mirror copies.
-    async fn check_copies(&self, moving: &TopicNames, ended: &TopicNames, problems: &mut Problems) {
+    /// The `explained` topics have another finding.
+    async fn check_copies(
+        &self,
+        moving: &TopicNames,
+        explained: &TopicNames,
+        problems: &mut Problems,
+    ) {
         let partitions = self.states.partitions_of(self.mirror);
         let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
@@ -142,7 +151,7 @@ impl MirrorView<'_> {
 
         let names: BTreeSet<_> = moving.iter().chain(records.keys()).collect();
         let mut without_original = Vec::new();
-        for name in names.into_iter().filter(|name| !ended.contains(*name)) {
+        for name in names.into_iter().filter(|name| !explained.contains(*name)) {
             // The pair's record matters only for a topic that the source lacks.
             let pair_record = self
                 .source

@@ -77,6 +77,8 @@ codes! {
     IncompleteCopy = "incomplete-copy",
     PartitionFailed = "partition-failed",
     TopicEnded = "topic-ended",
+    TopicHidden = "topic-hidden",
+    TopicAbsent = "topic-absent",
     RightsMissing = "rights-missing",
     NotChecked = "not-checked",
     RescueTopic = "rescue-topic",

@@ -1,4 +1,5 @@
-//! Reads the allowed operations of topics (KIP-430). Must not decide which operations are needed.
+//! Reads the allowed operations of topics (KIP-430), and which topics an authorizer hides. Must not
+//! decide which rights a configuration needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,9 @@ pub const CLUSTER_ACTION: Operation = Operation::new("ClusterAction", 9);
 pub const DESCRIBE_CONFIGS: Operation = Operation::new("DescribeConfigs", 10);
 pub const ALTER_CONFIGS: Operation = Operation::new("AlterConfigs", 11);
 
+/// The operations that a mirror needs on a topic of its source.
+pub const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
+
 /// What a broker sends in place of the allowed operations if it does not show them.
 const NOT_SHOWN: i32 = i32::MIN;
 
@@ -52,11 +56,7 @@ pub async fn allowed(
 ) -> Result<BTreeMap<Arc<str>, i32>, RequestError> {
     let mut operations = BTreeMap::new();
     for chunk in topics.chunks(AT_ONCE) {
-        let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
-        let request = MetadataRequest::default()
-            .with_topics(Some(chunk.iter().map(named).collect()))
-            .with_allow_auto_topic_creation(false)
-            .with_include_topic_authorized_operations(true);
+        let request = metadata_request(chunk).with_include_topic_authorized_operations(true);
         let response = connection.call(&request, timeout).await?;
 
         for topic in response.topics {
@@ -74,6 +74,48 @@ pub async fn allowed(
         }
     }
     Ok(operations)
+}
+
+/// Whether a listing would have a topic of some name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visibility {
+    Visible,
+    /// We may not describe the name. The broker does not say whether such a topic exists.
+    Hidden,
+}
+
+/// The visibility of each name. Leaves out names without an answer. A topic need not exist.
+pub async fn visibility(
+    connection: &Connection,
+    topics: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Visibility>, RequestError> {
+    let mut answers = BTreeMap::new();
+    for chunk in topics.chunks(AT_ONCE) {
+        let response = connection.call(&metadata_request(chunk), timeout).await?;
+
+        for topic in response.topics {
+            let answer = match ErrorCode(topic.error_code) {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => Visibility::Hidden,
+                // Brokers send these codes only for a name that has passed the authorizer.
+                ErrorCode::NONE
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                | ErrorCode::LEADER_NOT_AVAILABLE
+                | ErrorCode::INVALID_TOPIC_EXCEPTION => Visibility::Visible,
+                _ => continue,
+            };
+            answers.extend(topic.name.map(|name| (name.as_str().into(), answer)));
+        }
+    }
+    Ok(answers)
+}
+
+/// Asks for these topics by name, and creates none.
+fn metadata_request(topics: &[Arc<str>]) -> MetadataRequest {
+    let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+    MetadataRequest::default()
+        .with_topics(Some(topics.iter().map(named).collect()))
+        .with_allow_auto_topic_creation(false)
 }
 
 /// The names of the operations of `needed` that `allowed` lacks.

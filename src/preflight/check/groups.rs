@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_config::Scope;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::topics::desired::Values;
@@ -16,7 +17,7 @@ use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::cause::RowCause;
-use super::grants::{Kind, Rights, Scope};
+use super::grants::{Kind, Rights};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
 use crate::survey::{Connected, Pair, Remedy};

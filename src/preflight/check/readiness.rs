@@ -90,6 +90,10 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict>
     if is_grave && is(&[Code::PairBroken]) {
         return None;
     }
+    // The row "topics" names each pattern without a match.
+    if is(&[Code::TopicAbsent]) {
+        return None;
+    }
     // An operator checks before the start of a process.
     if is(&[Code::NotCopied]) || (is(&[Code::NoProcess]) && (is_new || !is_pair)) {
         return None;
@@ -103,7 +107,8 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict>
             Code::RightsMissing,
             Code::PathBroken,
         ]);
-    if blocks_pair || is(&[Code::OtherSourceCluster, Code::PrefixChanged]) {
+    let hides_topic = finding.severity == Severity::Obstacle && is(&[Code::TopicHidden]);
+    if blocks_pair || hides_topic || is(&[Code::OtherSourceCluster, Code::PrefixChanged]) {
         Some(Verdict::Fail)
     } else {
         Some(Verdict::Warn)

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_config::Mirror;
+use truemirror_config::{Mirror, Scope};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{TopicAction, next_step};
 use truemirror_domain::topics::selection::TopicSelection;
@@ -12,10 +12,10 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
 use super::cause::{Observation, RowCause};
-use super::grants::{Kind, ORIGINAL, Rights, Scope};
+use super::grants::{Kind, Rights};
 use super::permissions::{
-    ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
-    missing,
+    ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL, Operation, READ, WRITE,
+    allowed, missing,
 };
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};

@@ -3,6 +3,7 @@
 pub(crate) mod acls;
 mod authorizer;
 pub(crate) mod connections;
+mod hidden_topics;
 mod kerberos;
 mod permissions;
 mod properties_file;

@@ -4,7 +4,6 @@ mod flags;
 mod needed;
 mod observed;
 mod rights;
-mod scope;
 
 use std::fmt;
 
@@ -18,10 +17,8 @@ use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
 use truemirror_kafka::cluster::tools::{Grantee, Tools, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
-pub(super) use self::needed::ORIGINAL;
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
-pub(super) use self::scope::Scope;
 use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
 

@@ -2,24 +2,20 @@
 //! table. Must not send requests, nor depend on the topics and groups that exist: a principal
 //! without rights sees none.
 
-use truemirror_config::{Config, Mirror};
+use truemirror_config::{Config, Mirror, Scope};
 use truemirror_domain::address::Address;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::rescue_prefix;
 use truemirror_kafka::admin::permissions::{
-    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
-    READ, WRITE,
+    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL,
+    Operation, READ, WRITE,
 };
 use truemirror_kafka::cluster::tools::Tools;
 
 use super::rights::{Kind, Rights};
-use super::scope::Scope;
 use crate::mirrors::Endpoint;
-
-/// On a topic at the source.
-pub(in crate::check) const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
 
 /// On a topic at the destination. DeleteRecords needs `Delete`, and CreatePartitions needs `Alter`.
 const COPY: &[Operation] = &[

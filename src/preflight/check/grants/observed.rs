@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use truemirror_config::Scope;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::admin::permissions::{
     ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
@@ -14,7 +15,6 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::needed::Version;
 use super::rights::{Kind, Rights};
-use super::scope::Scope;
 use crate::survey::Connected;
 
 /// The version of the oldest broker.

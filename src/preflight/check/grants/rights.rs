@@ -4,13 +4,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use truemirror_config::Scope;
 use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
 use truemirror_kafka::cluster::tools::{PREFIXED, Tools};
-
-use super::scope::Scope;
 
 /// The order of operations in a command.
 const ORDER: [Operation; 9] = [

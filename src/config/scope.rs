@@ -2,12 +2,13 @@
 //! operations.
 
 use regex_syntax::hir::literal::{Extractor, Literal};
-use truemirror_config::NamePatterns;
 use truemirror_domain::types::LONGEST_NAME;
+
+use crate::filter::NamePatterns;
 
 /// The names that one ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::check) enum Scope {
+pub enum Scope {
     Name(String),
     Prefix(String),
     All,
@@ -15,13 +16,13 @@ pub(in crate::check) enum Scope {
 
 impl Scope {
     /// The scopes of all patterns.
-    pub(in crate::check) fn of_all(patterns: &NamePatterns) -> Vec<Self> {
+    pub fn of_all(patterns: &NamePatterns) -> Vec<Self> {
         patterns.texts().flat_map(Self::of).collect()
     }
 
     /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express
     /// the pattern.
-    pub(in crate::check) fn of(pattern: &str) -> Vec<Self> {
+    pub fn of(pattern: &str) -> Vec<Self> {
         let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
             return vec![Self::All];
         };
@@ -32,6 +33,32 @@ impl Scope {
             Some(literals) => literals.iter().filter_map(Self::of_literal).collect(),
             None => vec![Self::All],
         }
+    }
+
+    /// The names that a pattern spells out, alone or as alternatives. The matches of a class or of
+    /// a repetition are none: the operator may not mean each of them.
+    pub fn spelled_names(pattern: &str) -> Vec<String> {
+        let unescaped = pattern.replace("[.]", r"\.");
+        let alternatives = if unescaped.contains(['(', '[']) {
+            vec![unescaped.as_str()]
+        } else {
+            unescaped.split('|').collect()
+        };
+
+        let is_spelled_out = |text: &&str| {
+            let plain = text.replace(r"\.", ".").replace(r"\-", "-");
+            plain
+                .chars()
+                .all(|c| is_name_character(c) || ".|()^$".contains(c))
+        };
+        let spelled = alternatives.into_iter().filter(is_spelled_out);
+        spelled
+            .flat_map(Self::of)
+            .filter_map(|scope| match scope {
+                Self::Name(name) => Some(name),
+                Self::Prefix(_) | Self::All => None,
+            })
+            .collect()
     }
 
     fn of_literal(literal: &Literal) -> Option<Self> {
@@ -50,7 +77,7 @@ impl Scope {
     }
 
     /// The scope of the same names with `prefix` in front.
-    pub(in crate::check) fn behind(self, prefix: &str) -> Self {
+    pub fn behind(self, prefix: &str) -> Self {
         match self {
             _ if prefix.is_empty() => self,
             Self::Name(name) => Self::Name(format!("{prefix}{name}")),
@@ -60,7 +87,7 @@ impl Scope {
     }
 
     /// The resource name of the ACL.
-    pub(super) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Name(name) | Self::Prefix(name) => name,
             Self::All => "*",
@@ -68,13 +95,24 @@ impl Scope {
     }
 
     /// False if the scope has a character that no topic can have.
-    pub(in crate::check) fn can_have_topics(&self) -> bool {
+    pub fn can_have_topics(&self) -> bool {
         let is_legal = |c: char| c == '.' || is_name_character(c);
         *self == Self::All || self.name().chars().all(is_legal)
     }
 
+    /// True if this scope has all names of `other`.
+    pub fn contains(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::All, _) => true,
+            (Self::Prefix(prefix), Self::Name(name) | Self::Prefix(name)) => {
+                name.starts_with(prefix)
+            }
+            (Self::Name(_), _) | (Self::Prefix(_), Self::All) => self == other,
+        }
+    }
+
     /// The scopes that have all names of this scope, and more.
-    pub(super) fn wider(&self) -> Vec<Self> {
+    pub fn wider(&self) -> Vec<Self> {
         let (Self::Name(name) | Self::Prefix(name)) = self else {
             return Vec::new();
         };
@@ -85,7 +123,7 @@ impl Scope {
     }
 
     /// A name that only an ACL of this scope, or of a wider scope, applies to.
-    pub(in crate::check) fn example(&self) -> String {
+    pub fn example(&self) -> String {
         match self {
             Self::Name(name) => name.clone(),
             Self::Prefix(prefix) => format!("{prefix}truemirror-probe"),
@@ -118,6 +156,25 @@ fn with_literal_dots(pattern: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_plain_names_and_their_alternatives_are_spelled_out() {
+        for (pattern, wanted) in [
+            ("orders", "orders"),
+            (r"^com\.acme$", "com.acme"),
+            ("com[.]acme.orders", "com.acme.orders"),
+            ("orders|stock-.*", "orders"),
+            ("orders-(eu|us)", "orders-eu orders-us"),
+            ("orders-*", ""),
+            ("orders-..", ""),
+            ("orders?", ""),
+            (r"shard\d", ""),
+            ("shard[12]", ""),
+            ("(?i)orders", ""),
+        ] {
+            assert_eq!(Scope::spelled_names(pattern).join(" "), wanted, "{pattern}");
+        }
+    }
 
     #[test]
     fn a_pattern_becomes_names_prefixes_or_the_wildcard() {

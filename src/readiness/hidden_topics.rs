@@ -1,0 +1,350 @@
+//! The findings about selected topics that the listing of the source lacks. An authorizer leaves
+//! out the topics that truemirror may not describe, so only a question by name tells a hidden topic
+//! from one that does not exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::time::timeout;
+use truemirror_config::Scope;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility, visibility};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::tools::PREFIXED;
+
+use crate::Finding;
+use crate::Severity::{Note, Obstacle, Wait};
+use crate::probes::{PatternProbes, named_topics, pattern_probes};
+use crate::view::MirrorView;
+use crate::words::{TOPICS_IN_COMMAND, in_words};
+
+/// The most patterns that a sentence names.
+const PATTERNS_IN_SENTENCE: usize = 5;
+
+/// The answers of the source. A name without an answer is missing.
+type Answers = BTreeMap<Arc<str>, Visibility>;
+
+/// What the source lets truemirror know about its authorizer.
+#[derive(Clone, Copy)]
+enum Authorizer<'a> {
+    Absent,
+    Shown(&'a BTreeSet<AclRule>),
+    Unknown,
+}
+
+/// Why a pattern may match topics that truemirror does not see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    NamesHidden,
+    Unanswered,
+    AclsUnknown,
+}
+
+#[derive(Default)]
+pub(crate) struct HiddenTopics {
+    pub(crate) findings: Vec<Finding>,
+    /// The topics that the source may have, although its listing lacks them.
+    pub(crate) may_exist: BTreeSet<Arc<str>>,
+}
+
+impl MirrorView<'_> {
+    pub(crate) async fn hidden_topics(&self) -> HiddenTopics {
+        let filter = self.inspector.selector.filter();
+        let unlisted = self.unlisted_topics();
+
+        let authorizer = self.source_authorizer();
+        let patterns = match authorizer {
+            // A switch would not use this mirror, or a finding says that the source is silent.
+            _ if !self.leads() || self.source.listing.is_none() => Vec::new(),
+            Authorizer::Absent => Vec::new(),
+            Authorizer::Shown(acls) => pattern_probes(filter, acls),
+            Authorizer::Unknown => pattern_probes(filter, &BTreeSet::new()),
+        };
+
+        let probes = patterns.iter().flat_map(|probes| &probes.names);
+        let names = probes.chain(&unlisted).cloned().collect();
+        let answers = self.ask_source(names, authorizer).await;
+        let answered = |wanted: Option<Visibility>| -> Vec<Arc<str>> {
+            let has_answer = |name: &&Arc<str>| answers.get(*name).copied() == wanted;
+            unlisted.iter().filter(has_answer).cloned().collect()
+        };
+        let hidden = answered(Some(Visibility::Hidden));
+        let unanswered = answered(None);
+
+        let mut findings = Vec::from_iter(self.hidden_finding(&hidden));
+        findings.extend(self.unanswered_finding(&unanswered));
+        findings.extend(self.absent_finding(answered(Some(Visibility::Visible))));
+        findings.extend(self.pattern_findings(&patterns, &answers, authorizer));
+        HiddenTopics {
+            findings,
+            may_exist: hidden.into_iter().chain(unanswered).collect(),
+        }
+    }
+
+    /// The topics that `include` names or that the mirror copies, and that the source has not
+    /// listed. Of a silent source, only those without a copy.
+    fn unlisted_topics(&self) -> BTreeSet<Arc<str>> {
+        let selector = &self.inspector.selector;
+        let mut names = named_topics(selector.filter());
+
+        if self.source.listing.is_some() {
+            let mut records = self.states.topics(self.mirror);
+            records.retain(|_, record| record.desired != DesiredState::Stopped);
+            names.extend(records.into_keys());
+            names.retain(|name| self.source.lacks_topic(name));
+        } else {
+            names.retain(|name| self.leads() && self.destination.lacks_topic(name));
+        }
+
+        // No client needs the source's topic if the clients use the destination.
+        names.retain(|name| {
+            selector.selects_name(name) && !self.active_at_destination.contains(name)
+        });
+        names
+    }
+
+    fn source_authorizer(&self) -> Authorizer<'_> {
+        match self.source.access.as_ref().map(|access| &access.acls) {
+            Ok(Some(acls)) => Authorizer::Shown(acls),
+            Ok(None) => Authorizer::Absent,
+            Err(_) => Authorizer::Unknown,
+        }
+    }
+
+    /// Sends no request to a silent source, and none for names whose answer is known.
+    async fn ask_source(&self, names: BTreeSet<Arc<str>>, authorizer: Authorizer<'_>) -> Answers {
+        if self.source.listing.is_none() {
+            return Answers::new();
+        }
+
+        let (visible, open): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
+            matches!(authorizer, Authorizer::Absent) || !self.source.lacks_topic(name)
+        });
+        let mut answers: Answers = visible
+            .into_iter()
+            .map(|name| (name, Visibility::Visible))
+            .collect();
+        if open.is_empty() {
+            return answers;
+        }
+
+        let cluster = self.source.cluster;
+        let asking = async {
+            let connection = cluster.any(Lane::Control).await.ok()?;
+            let request_timeout = cluster.options().request_timeout;
+            visibility(&connection, &open, request_timeout).await.ok()
+        };
+        if let Ok(Some(asked)) = timeout(self.source.time_limit, asking).await {
+            answers.extend(asked);
+        }
+        answers
+    }
+
+    fn hidden_finding(&self, topics: &[Arc<str>]) -> Option<Finding> {
+        let first_topics = topics.chunks(TOPICS_IN_COMMAND).next()?;
+        let tools = self.source.cluster.tools();
+        let grant = tools.grant_each(&original_operations(), "--topic", first_topics);
+
+        let text = format!(
+            "truemirror may not see {} at {}, so it copies no record of it",
+            in_words(topics),
+            self.source.name
+        );
+        let remedy = format!(
+            "if no application needs it, take it out of mirror.topics; else remove any ACL that \
+             denies the rights, and grant them: {grant}"
+        );
+        Some(Finding {
+            grantee: tools.grantee(),
+            ..Finding::new(Obstacle, Code::TopicHidden, text, remedy).about(topics)
+        })
+    }
+
+    fn unanswered_finding(&self, topics: &[Arc<str>]) -> Option<Finding> {
+        if topics.is_empty() {
+            return None;
+        }
+
+        let source = self.source.name;
+        let text = format!(
+            "{source} does not say whether it has {}, so {} may lack its records",
+            in_words(topics),
+            self.destination.name
+        );
+        let remedy = format!("repeat the command when {source} answers");
+        Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
+    }
+
+    /// A name without a topic loses nothing, but it can be a typing error for a topic that is not
+    /// copied then.
+    fn absent_finding(&self, mut topics: Vec<Arc<str>>) -> Option<Finding> {
+        // A topic with a copy or a record has its own finding.
+        topics.retain(|name| {
+            self.destination.lacks_topic(name) && self.states.topic(self.mirror, name).is_none()
+        });
+        if topics.is_empty() || !self.leads() {
+            return None;
+        }
+
+        let text = format!(
+            "mirror.topics.include names {}, which {} does not have",
+            in_words(&topics),
+            self.source.name
+        );
+        let remedy = "nothing if the topic is created later; else correct the name";
+        Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
+    }
+
+    /// One note for all patterns with the same doubt.
+    fn pattern_findings(
+        &self,
+        patterns: &[PatternProbes<'_>],
+        answers: &Answers,
+        authorizer: Authorizer<'_>,
+    ) -> Vec<Finding> {
+        let mut by_doubt: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
+        for probes in patterns {
+            if let Some(doubt) = doubt_about(probes, answers, authorizer) {
+                by_doubt.entry(doubt).or_default().push(probes.pattern);
+            }
+        }
+
+        by_doubt
+            .into_iter()
+            .map(|(doubt, patterns)| self.pattern_finding(doubt, &patterns))
+            .collect()
+    }
+
+    fn pattern_finding(&self, doubt: Doubt, patterns: &[&str]) -> Finding {
+        const BY_HAND: &str = "compare the topics of both clusters yourself";
+
+        let source = self.source.name;
+        let tools = self.source.cluster.tools();
+        let (cause, remedy, grantee) = match doubt {
+            Doubt::NamesHidden => (
+                "truemirror may not describe all such names",
+                format!(
+                    "{BY_HAND}, or exclude the hidden names, or remove any ACL that denies the \
+                     rights and grant them: {}",
+                    self.pattern_grants(patterns)
+                ),
+                tools.grantee(),
+            ),
+            Doubt::Unanswered => (
+                "it does not answer for all such names",
+                "repeat the command".to_owned(),
+                None,
+            ),
+            Doubt::AclsUnknown if tools.has_iam() => (
+                "an IAM policy can deny single names",
+                BY_HAND.to_owned(),
+                None,
+            ),
+            Doubt::AclsUnknown => (
+                "it does not show its ACLs",
+                format!(
+                    "{BY_HAND}, or {}",
+                    tools.grant(&["Describe"], &["--cluster"])
+                ),
+                tools.grantee(),
+            ),
+        };
+
+        let quoted: Vec<_> = patterns.iter().map(|text| format!("{text:?}")).collect();
+        let text = format!(
+            "it is not checked whether {source} hides topics that match {}: {cause}",
+            abridged(&quoted, PATTERNS_IN_SENTENCE)
+        );
+        Finding {
+            grantee,
+            ..Finding::new(Note, Code::NotChecked, text, remedy)
+        }
+    }
+
+    /// The commands that let truemirror copy all matches of these patterns.
+    fn pattern_grants(&self, patterns: &[&str]) -> String {
+        let scopes: BTreeSet<_> = patterns.iter().flat_map(|text| Scope::of(text)).collect();
+        let scopes = scopes.iter().filter(|scope| scope.can_have_topics());
+
+        let mut literal = Vec::new();
+        let mut prefixed = Vec::new();
+        for scope in scopes.take(TOPICS_IN_COMMAND) {
+            let resources = match scope {
+                Scope::Prefix(_) => &mut prefixed,
+                Scope::Name(_) | Scope::All => &mut literal,
+            };
+            resources.extend(["--topic", scope.name()]);
+        }
+        if !prefixed.is_empty() {
+            prefixed.extend(PREFIXED);
+        }
+
+        let tools = self.source.cluster.tools().without_prefix();
+        let commands: Vec<_> = [literal, prefixed]
+            .iter()
+            .filter(|resources| !resources.is_empty())
+            .map(|resources| tools.grant(&original_operations(), resources))
+            .collect();
+        commands.join("; ")
+    }
+}
+
+fn original_operations() -> Vec<&'static str> {
+    ORIGINAL.iter().map(|operation| operation.name).collect()
+}
+
+/// `None` if truemirror surely sees all matches of the pattern.
+fn doubt_about(
+    probes: &PatternProbes<'_>,
+    answers: &Answers,
+    authorizer: Authorizer<'_>,
+) -> Option<Doubt> {
+    let has_answer = |wanted: Option<Visibility>| {
+        let mut names = probes.names.iter();
+        names.any(|name| answers.get(name).copied() == wanted)
+    };
+
+    if has_answer(Some(Visibility::Hidden)) {
+        Some(Doubt::NamesHidden)
+    } else if has_answer(None) {
+        Some(Doubt::Unanswered)
+    } else if probes.is_open && matches!(authorizer, Authorizer::Unknown) {
+        Some(Doubt::AclsUnknown)
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Visibility::{Hidden, Visible};
+
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_checked_only_by_an_answer_for_each_of_its_names() {
+        let acls = BTreeSet::new();
+        let shown = Authorizer::Shown(&acls);
+        let unknown = Authorizer::Unknown;
+
+        for (second_answer, authorizer, is_open, wanted) in [
+            (Some(Visible), shown, true, None),
+            (Some(Visible), unknown, false, None),
+            (Some(Visible), unknown, true, Some(Doubt::AclsUnknown)),
+            (Some(Hidden), unknown, true, Some(Doubt::NamesHidden)),
+            (None, shown, true, Some(Doubt::Unanswered)),
+        ] {
+            let probes = PatternProbes {
+                pattern: "t.*",
+                names: ["t1".into(), "t2".into()].into(),
+                is_open,
+            };
+            let mut answers = Answers::from([("t1".into(), Visible)]);
+            answers.extend(second_answer.map(|answer| ("t2".into(), answer)));
+            assert_eq!(doubt_about(&probes, &answers, authorizer), wanted);
+        }
+    }
+}

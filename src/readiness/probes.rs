@@ -1,0 +1,160 @@
+//! Chooses the names whose rights show whether truemirror sees all topics that a mirror selects.
+//! Must not send a request: the source judges these names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_config::{Scope, TopicFilter};
+use truemirror_domain::access::acls::{AclRule, PatternType, ResourceType};
+use truemirror_domain::topics::desired::may_be_mirrored;
+
+/// The names to ask about for one pattern of `include`.
+#[derive(Debug)]
+pub(crate) struct PatternProbes<'f> {
+    pub(crate) pattern: &'f str,
+    /// Have the prefix of the mirror.
+    pub(crate) names: BTreeSet<Arc<str>>,
+    /// The pattern has endless matches, so `names` stands for them only if the ACLs are known.
+    pub(crate) is_open: bool,
+}
+
+/// The selected topics that `include` spells out, with the prefix of the mirror.
+pub(crate) fn named_topics(filter: &TopicFilter) -> BTreeSet<Arc<str>> {
+    let names = filter.include.texts().flat_map(Scope::spelled_names);
+    names
+        .filter_map(|name| probe(filter, &Scope::Name(name)))
+        .collect()
+}
+
+/// The probes of each pattern that can match more than the names that it spells out. `acls` are
+/// those of the source, with the prefix of the mirror.
+///
+/// An authorizer gives the same answer for all names to which the same ACLs apply. So one name for
+/// the pattern, and one for each ACL within the pattern, stand for all of its matches.
+pub(crate) fn pattern_probes<'f>(
+    filter: &'f TopicFilter,
+    acls: &BTreeSet<AclRule>,
+) -> Vec<PatternProbes<'f>> {
+    let guarded: BTreeSet<_> = acls
+        .iter()
+        .filter_map(|rule| scope_of_acl(filter, rule))
+        .collect();
+
+    let mut all_probes = Vec::new();
+    for pattern in filter.include.texts() {
+        let spelled = Scope::spelled_names(pattern);
+        let mut scopes = Scope::of(pattern);
+        scopes.retain(|scope| !matches!(scope, Scope::Name(name) if spelled.contains(name)));
+        scopes.retain(|scope| probe(filter, scope).is_some());
+        if scopes.is_empty() {
+            continue;
+        }
+
+        let is_within = |inner: &&Scope| scopes.iter().any(|outer| outer.contains(inner));
+        let names = scopes.iter().chain(guarded.iter().filter(is_within));
+        all_probes.push(PatternProbes {
+            pattern,
+            names: names.filter_map(|scope| probe(filter, scope)).collect(),
+            is_open: scopes.iter().any(|scope| !matches!(scope, Scope::Name(_))),
+        });
+    }
+    all_probes
+}
+
+/// The names at the source to which an ACL on topics applies.
+fn scope_of_acl(filter: &TopicFilter, rule: &AclRule) -> Option<Scope> {
+    if rule.resource_type != ResourceType::Topic {
+        return None;
+    }
+
+    let name = filter.prefix.at_source(&rule.resource_name);
+    Some(match (rule.pattern_type, name) {
+        (_, "" | "*") => Scope::All,
+        (PatternType::Literal, _) => Scope::Name(name.to_owned()),
+        (PatternType::Prefixed, _) => Scope::Prefix(name.to_owned()),
+    })
+}
+
+/// The name that stands for `scope`; `None` if the mirror surely selects no topic of it.
+fn probe(filter: &TopicFilter, scope: &Scope) -> Option<Arc<str>> {
+    let original = scope.example();
+    let copy = filter.prefix.copy(&original);
+
+    let may_be_selected = match scope {
+        Scope::Name(_) => filter.matches(&copy),
+        // Only a pattern with an open end excludes all names that the example stands for.
+        Scope::Prefix(_) | Scope::All => !filter
+            .exclude
+            .matching(&original)
+            .any(|pattern| pattern.ends_with(".*") || pattern.ends_with(".+")),
+    };
+    let is_possible = scope.can_have_topics() && may_be_mirrored(&original, false);
+    (may_be_selected && is_possible).then_some(copy)
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::topics::prefix::TopicPrefix;
+    use truemirror_domain::topics::read_only::rule;
+
+    use super::*;
+
+    fn filter(include: &[&str], prefix: &str) -> TopicFilter {
+        let mut filter = TopicFilter {
+            prefix: TopicPrefix::new(prefix, "__mirror_state", None),
+            ..TopicFilter::default()
+        };
+        for pattern in include {
+            filter.include.push(pattern).unwrap();
+        }
+        for pattern in ["old", "pay-test.*"] {
+            filter.exclude.push(pattern).unwrap();
+        }
+        filter
+    }
+
+    fn joined(names: &BTreeSet<Arc<str>>) -> String {
+        Vec::from_iter(names.iter().cloned()).join(" ")
+    }
+
+    #[test]
+    fn named_topics_are_spelled_out_and_selected() {
+        let include = ["a.b", "c|d-.*", "old", "e[12]", "__consumer_offsets"];
+        assert_eq!(joined(&named_topics(&filter(&include, ""))), "a.b c");
+        assert_eq!(
+            joined(&named_topics(&filter(&include, "eu."))),
+            "eu.a.b eu.c"
+        );
+    }
+
+    #[test]
+    fn a_pattern_has_a_probe_for_itself_and_for_each_acl_within_it() {
+        for prefix in ["", "eu."] {
+            let acl = |name: &str, pattern_type| AclRule {
+                pattern_type,
+                ..rule(&format!("{prefix}{name}").into())
+            };
+            let acls = BTreeSet::from([
+                acl("p", PatternType::Prefixed),
+                acl("pay-1", PatternType::Literal),
+                acl("pay-secret-", PatternType::Prefixed),
+                acl("pay-test-", PatternType::Prefixed),
+                acl("pay-test", PatternType::Literal),
+                acl("orders", PatternType::Literal),
+            ]);
+
+            let filter = filter(&["orders", "pay-.*", "pay-test-.*", "e[12]"], prefix);
+            let found: Vec<_> = pattern_probes(&filter, &acls)
+                .iter()
+                .map(|probes| (probes.pattern, joined(&probes.names), probes.is_open))
+                .collect();
+
+            let open = "@pay-1 @pay-secret-truemirror-probe @pay-truemirror-probe";
+            let wanted = [
+                ("pay-.*", open.replace('@', prefix), true),
+                ("e[12]", "@e1 @e2".replace('@', prefix), false),
+            ];
+            assert_eq!(found, wanted);
+        }
+    }
+}
