@@ -358,7 +358,12 @@ impl MirrorBuilder<'_> {
         ]);
 
         if mirror.topics.start != Start::Earliest {
-            jobs.push(late_starts::run(context.clone(), mirror.topics.start));
+            let selector = view.lister.selector.clone();
+            jobs.push(late_starts::run(
+                context.clone(),
+                selector,
+                mirror.topics.start,
+            ));
         }
         if !mirror.acls.filter.is_empty() {
             let filter = mirror.acls.filter.clone();

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::beginning::{Beginning, OldEnds};
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicId;
@@ -43,6 +45,42 @@ impl ReadModel {
         let note = self.note(&NoteKind::LateStart.of(mirror, topic));
         let start = note.as_ref().and_then(Note::late_start);
         start.is_some_and(|start| start.is_about(ids))
+    }
+
+    /// True if the beginning of the mirror is recorded for this value of `mirror.topics.start`.
+    #[doc(hidden)]
+    pub fn has_beginning(&self, mirror: &Arc<str>, start: Start) -> bool {
+        self.note(&NoteKind::Began.of_mirror(mirror)) == Some(Note::Began(start))
+    }
+
+    /// The records that a late start may leave out. `None` if the mirror has not begun with this
+    /// value of `mirror.topics.start`.
+    #[doc(hidden)]
+    pub fn beginning(&self, mirror: &Arc<str>, start: Start) -> Option<Beginning> {
+        let Some(began) = self.note(&NoteKind::Began.of_mirror(mirror)) else {
+            return self.beginning_by_copies(mirror);
+        };
+
+        (began == Note::Began(start)).then(|| Beginning {
+            topics: self.note_values(NoteKind::OldEnds, mirror, Note::old_ends),
+        })
+    }
+
+    /// Version 0.3.0 records no beginning. The starts of its copies stand for it, so that a topic
+    /// that was created during the upgrade is a later topic.
+    fn beginning_by_copies(&self, mirror: &Arc<str>) -> Option<Beginning> {
+        let mut topics = BTreeMap::new();
+        for (name, start) in self.late_starts(mirror) {
+            // The note of a deleted mirror with the same name has no record beside it.
+            if self.topic(mirror, &name).is_some() {
+                let old_ends = OldEnds {
+                    original: start.original,
+                    ends: start.first_offsets,
+                };
+                topics.insert(name, old_ends);
+            }
+        }
+        (!topics.is_empty()).then_some(Beginning { topics })
     }
 
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies

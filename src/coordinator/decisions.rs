@@ -10,11 +10,12 @@ use truemirror_domain::shard::{
     Command, EpochChange, FenceChange, Refusal, Selected, StopOptions, SwitchRefusal,
 };
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
 };
-use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
@@ -265,6 +266,12 @@ decisions! {
     #[doc(hidden)]
     fn note_here(draft, mirror: &Arc<str>, kind: NoteKind, topic: Arc<str>) -> Option<Note> {
         draft.note(&kind.of(mirror, &topic)).cloned()
+    }
+
+    /// See `Draft::note_beginning`.
+    #[doc(hidden)]
+    fn note_beginning(draft, mirror: &Arc<str>, start: Start, beginning: Beginning) -> () {
+        draft.note_beginning(mirror, start, beginning);
     }
 
     /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an

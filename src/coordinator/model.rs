@@ -238,7 +238,7 @@ impl ReadModel {
         self.note_values(NoteKind::Quota, mirror, Note::quota)
     }
 
-    fn note_values<T: Clone>(
+    pub(super) fn note_values<T: Clone>(
         &self,
         kind: NoteKind,
         mirror: &Arc<str>,

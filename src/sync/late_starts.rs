@@ -1,5 +1,5 @@
-//! Records for each copy of a mirror with `mirror.topics.start` where it begins. The partitions
-//! wait for this note. Must not copy.
+//! Records the beginning of a mirror with `mirror.topics.start`, and then for each copy where it
+//! begins. The partitions wait for this note. Must not copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tracing::warn;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::beginning::{Beginning, OldEnds};
 use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
 use truemirror_domain::topics::ending::is_gone;
@@ -20,17 +23,86 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::repeat_after_pause;
+use crate::jobs::polls::{PAUSES, Polls};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// How long the beginning waits for the leaders of a topic. All copies wait meanwhile.
+const ENDS_DEADLINE: Duration = Duration::from_secs(30);
+
 /// Runs until the mirror stops.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, start: Start) {
-    repeat_after_pause(&context, PAUSE, || round(&context, start)).await;
+pub async fn run(context: MirrorContext, selector: TopicSelector, start: Start) {
+    let work = || async {
+        if context.states.model().has_beginning(&context.mirror, start) {
+            note_starts(&context, start).await
+        } else {
+            note_beginning(&context, &selector, start).await
+        }
+    };
+    repeat_after_pause(&context, PAUSE, work).await;
+}
+
+/// `None` if the next round must try again.
+async fn note_beginning(
+    context: &MirrorContext,
+    selector: &TopicSelector,
+    start: Start,
+) -> Option<()> {
+    let mirror = &context.mirror;
+    let model = context.states.model();
+    if !model.is_loaded() || model.mirror(mirror).is_none_or(|record| record.deleting) {
+        return None;
+    }
+
+    let beginning = match model.beginning(mirror, start) {
+        Some(beginning) => beginning,
+        None => read_beginning(context, selector).await?,
+    };
+    let written = context.states.note_beginning(mirror, start, beginning);
+    written.await.ok()
+}
+
+/// The present ends of the selected topics. `None` if the source does not respond, or is another
+/// cluster than that of the mirror.
+async fn read_beginning(context: &MirrorContext, selector: &TopicSelector) -> Option<Beginning> {
+    let MirrorContext { mirror, source, .. } = context;
+    let mut listing = source.refresh(Topics::All).await.ok()?;
+    let cluster_id = listing.cluster_id.clone().unwrap_or_default();
+    if !context.states.model().is_of(mirror, &cluster_id) {
+        return None;
+    }
+
+    let selected = selector.selected(&listing).into_iter();
+    let mut missing: Vec<_> = selected.map(|(name, _)| Arc::clone(name)).collect();
+    let mut beginning = Beginning::default();
+    let mut polls = Polls::new(PAUSES, ENDS_DEADLINE);
+    loop {
+        for (name, ends) in topic_ends(source, &listing, &missing, OffsetKind::LastStable).await {
+            let original = listing.topic_id(&name).into();
+            beginning.topics.insert(name, OldEnds { original, ends });
+        }
+
+        missing.retain(|name| !beginning.topics.contains_key(name));
+        if missing.is_empty() || !polls.next().await {
+            break;
+        }
+        listing = source.refresh(Topics::Named(missing.clone())).await.ok()?;
+        missing.retain(|name| listing.id_of(name).is_some());
+    }
+
+    if !missing.is_empty() {
+        warn!(
+            %mirror, topics = ?missing,
+            "the source does not say where these topics end, so mirror.topics.start leaves out \
+             none of their records"
+        );
+    }
+    Some(beginning)
 }
 
 /// `None` if there is nothing to do, or if a cluster does not respond.
-async fn round(context: &MirrorContext, start: Start) -> Option<()> {
+async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
     let MirrorContext {
         mirror,
         states,
@@ -49,8 +121,11 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         tokio::try_join!(source.refresh(named.clone()), destination.refresh(named)).ok()?;
     let copied = topic_ends(destination, &copies, &names, OffsetKind::HighWatermark).await;
 
+    let beginning = states.model().beginning(mirror, start)?;
+    let starts = first_offsets(source, &originals, &names, start, Some(&beginning)).await;
+
     let mut writes = Vec::new();
-    for (topic, mut offsets) in first_offsets(source, &originals, &names, start).await {
+    for (topic, mut offsets) in starts {
         let (Some(ends), Some(prepared)) = (copied.get(&topic), pending.get(&topic)) else {
             continue;
         };
@@ -74,7 +149,13 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
             let partition = || MirrorPartition::new(mirror, &topic, *index);
             *end == 0 && !has_begun(context, &partition(), ids.destination)
         });
-        offsets.retain(|_, offset| is_first_copy && *offset > 0);
+        // Without topic ids, the original of a second copy can be a new topic of the same name.
+        let earlier_start = states.model().note(&NoteKind::LateStart.of(mirror, &topic));
+        let may_be_new_topic = ids.source.is_zero() && earlier_start.is_some();
+        if !is_first_copy || may_be_new_topic {
+            offsets.clear();
+        }
+        offsets.retain(|_, offset| *offset > 0);
 
         writes.push(async move {
             let written = states.note_late_start(mirror, Arc::clone(&topic), ids, offsets.clone());

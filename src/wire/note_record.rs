@@ -8,6 +8,8 @@
 //! | a flag | none |
 //! | ends | an offset for each partition |
 //! | a late start, a compaction | offsets, and two short topic ids at the partitions -1 and -2 |
+//! | old ends | offsets, and a short topic id at partition -1 |
+//! | a beginning | its start at partition 0, as a timestamp of ListOffsets |
 //! | a quota | the bits of the float at partition 0 |
 
 use std::collections::BTreeMap;
@@ -16,14 +18,16 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
-use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::values::{
     GroupKey, GroupValue, StateKey, StateRecord, StateValue,
 };
 
+use crate::api::list_offsets::{EARLIEST, LATEST};
 use crate::bounded::EncodeError;
 use crate::group_record::INHERITED;
 use crate::state_record::{self, StateRecordError};
@@ -34,8 +38,9 @@ type Numbers = BTreeMap<i32, i64>;
 const FIRST_ID_PLACE: i32 = -1;
 const SECOND_ID_PLACE: i32 = -2;
 const QUOTA_PLACE: i32 = 0;
+const START_PLACE: i32 = 0;
 
-const KINDS: [NoteKind; 10] = [
+const KINDS: [NoteKind; 12] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -43,6 +48,8 @@ const KINDS: [NoteKind; 10] = [
     NoteKind::FenceRemoved,
     NoteKind::Acknowledged,
     NoteKind::LateStart,
+    NoteKind::OldEnds,
+    NoteKind::Began,
     NoteKind::Chosen,
     NoteKind::Quota,
     NoteKind::Compacted,
@@ -57,6 +64,8 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::FenceRemoved => 34,
         NoteKind::Acknowledged => 35,
         NoteKind::LateStart => 36,
+        NoteKind::OldEnds => 80,
+        NoteKind::Began => 81,
         NoteKind::Chosen => 37,
         NoteKind::Quota => 50,
         NoteKind::Compacted => 60,
@@ -129,6 +138,19 @@ fn pack(note: &Note) -> Numbers {
         | Note::Chosen => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
+        Note::OldEnds(OldEnds { original, ends }) => {
+            let mut numbers = ends.clone();
+            numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(original.0));
+            numbers
+        }
+        Note::Began(start) => {
+            let timestamp = match start {
+                Start::Earliest => EARLIEST,
+                Start::Latest => LATEST,
+                Start::Time(time) => *time,
+            };
+            [(START_PLACE, timestamp)].into()
+        }
         Note::Compacted(Compaction { ids, ends }) => with_ids(ends, ids.source, ids.destination),
         Note::Quota(value) => [(QUOTA_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
     }
@@ -149,6 +171,15 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Note {
             original: ShortId(take(FIRST_ID_PLACE)),
             copy: ShortId(take(SECOND_ID_PLACE)),
             first_offsets: numbers,
+        }),
+        NoteKind::OldEnds => Note::OldEnds(OldEnds {
+            original: ShortId(take(FIRST_ID_PLACE)),
+            ends: numbers,
+        }),
+        NoteKind::Began => Note::Began(match i64::from_be_bytes(take(START_PLACE)) {
+            EARLIEST => Start::Earliest,
+            LATEST => Start::Latest,
+            time => Start::Time(time),
         }),
         NoteKind::Compacted => Note::Compacted(Compaction {
             ids: BySide {
@@ -187,6 +218,10 @@ mod tests {
         };
         let late_start = LateStart::new(ends.clone(), source, destination);
         let closed = Compaction::closed(ends.clone(), ids);
+        let old_ends = OldEnds {
+            original: source.into(),
+            ends: ends.clone(),
+        };
         let ends_and_ids = Numbers::from([(-2, 2), (-1, 1), (2, 7)]);
 
         vec![
@@ -198,6 +233,9 @@ mod tests {
             (Note::FenceRemoved, 34, [].into()),
             (Note::Acknowledged, 35, [].into()),
             (Note::LateStart(late_start), 36, ends_and_ids.clone()),
+            (Note::OldEnds(old_ends), 80, [(-1, 1), (2, 7)].into()),
+            (Note::Began(Start::Latest), 81, [(0, -1)].into()),
+            (Note::Began(Start::Time(5)), 81, [(0, 5)].into()),
             (Note::Chosen, 37, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),
             (Note::Compacted(closed), 60, ends_and_ids),

@@ -193,6 +193,22 @@ impl Translation for ListOffsetsRequest {
     }
 }
 
+impl Translation for list_offsets::ListMaxTimestampRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for topic in &mut request.topics {
+            topic.name.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut list_offsets::ListMaxTimestampResponse, prefix: &TopicPrefix) {
+        for topic in &mut response.topics {
+            topic.name.rename_to_copy(prefix);
+        }
+    }
+}
+
 impl Translation for OffsetForLeaderEpochRequest {
     fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
@@ -434,6 +450,10 @@ mod tests {
             with!(list_offsets::ListOffsetsRequest, topics = vec![topic])
         });
         request_gets_original(|name| {
+            let topic = with!(list_offsets::ListOffsetsTopic, name = name.into());
+            with!(list_offsets::ListMaxTimestampRequest, topics = vec![topic])
+        });
+        request_gets_original(|name| {
             let topic = with!(leader_epoch::OffsetForLeaderTopic, topic = name.into());
             with!(
                 leader_epoch::OffsetForLeaderEpochRequest,
@@ -496,6 +516,10 @@ mod tests {
         response_gets_copy::<list_offsets::ListOffsetsRequest>(|name| {
             let topic = with!(list_offsets::ListOffsetsTopicResponse, name = name.into());
             with!(list_offsets::ListOffsetsResponse, topics = vec![topic])
+        });
+        response_gets_copy::<list_offsets::ListMaxTimestampRequest>(|name| {
+            let topic = with!(list_offsets::ListOffsetsTopicResponse, name = name.into());
+            with!(list_offsets::ListMaxTimestampResponse, topics = vec![topic])
         });
         response_gets_copy::<leader_epoch::OffsetForLeaderEpochRequest>(|name| {
             let topic = with!(

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Shard};
+use crate::state_topic::beginning::Beginning;
+use crate::state_topic::late_start::Start;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{GroupKey, StateKey};
@@ -60,6 +62,24 @@ impl Draft<'_> {
         if self.note(&key).is_some() {
             self.notes.insert(key, None);
         }
+    }
+
+    /// Records the beginning of a mirror, unless it has one for this `start`. Replaces the
+    /// beginning of another value.
+    #[doc(hidden)]
+    pub fn note_beginning(&mut self, mirror: &Arc<str>, start: Start, beginning: Beginning) {
+        let began = NoteKind::Began.of_mirror(mirror);
+        // Nothing would remove the notes of a mirror that has no record.
+        let is_recorded = self.mirror(mirror).is_some_and(|record| !record.deleting);
+        if !is_recorded || self.note(&began) == Some(&Note::Began(start)) {
+            return;
+        }
+
+        self.remove_notes(|key| key.kind == NoteKind::OldEnds && key.mirror == *mirror);
+        for (topic, old_ends) in beginning.topics {
+            self.set_note(mirror, &topic, Note::OldEnds(old_ends));
+        }
+        self.set_note(mirror, &began.topic, Note::Began(start));
     }
 
     /// True while the coordinators remove the records of the topic. A change of them would be lost.

@@ -1,5 +1,6 @@
 //! The content of the state topic. Must not know its encoding.
 
+pub mod beginning;
 pub mod commands;
 pub mod compaction;
 pub mod group_records;

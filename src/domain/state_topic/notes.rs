@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::beginning::OldEnds;
 use super::compaction::Compaction;
 use super::group_records::OffsetsByPartition;
-use super::late_start::LateStart;
+use super::late_start::{LateStart, Start};
 use crate::access::quotas::QuotaValue;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind.
@@ -27,6 +28,11 @@ pub enum Note {
     Acknowledged,
     /// The copy begins behind the start of its source.
     LateStart(LateStart),
+    /// The ends of the source when the mirror began with its `mirror.topics.start`.
+    OldEnds(OldEnds),
+    /// The mirror has recorded all of its [`Note::OldEnds`] for this value of
+    /// `mirror.topics.start`. The key has no topic.
+    Began(Start),
     /// An operator has started a topic that both clusters have. So the records that the destination
     /// had then are not the original.
     Chosen,
@@ -47,6 +53,8 @@ impl Note {
             Self::FenceRemoved => NoteKind::FenceRemoved,
             Self::Acknowledged => NoteKind::Acknowledged,
             Self::LateStart(_) => NoteKind::LateStart,
+            Self::OldEnds(_) => NoteKind::OldEnds,
+            Self::Began(_) => NoteKind::Began,
             Self::Chosen => NoteKind::Chosen,
             Self::Quota(_) => NoteKind::Quota,
             Self::Compacted(_) => NoteKind::Compacted,
@@ -64,6 +72,13 @@ impl Note {
     pub const fn late_start(&self) -> Option<&LateStart> {
         match self {
             Self::LateStart(late_start) => Some(late_start),
+            _ => None,
+        }
+    }
+
+    pub const fn old_ends(&self) -> Option<&OldEnds> {
+        match self {
+            Self::OldEnds(old_ends) => Some(old_ends),
             _ => None,
         }
     }
@@ -93,6 +108,9 @@ pub enum NoteKind {
     FenceRemoved,
     Acknowledged,
     LateStart,
+    OldEnds,
+    /// Notes are written in this order, so this one follows the ends that it vouches for.
+    Began,
     Chosen,
     Quota,
     Compacted,
@@ -102,6 +120,11 @@ impl NoteKind {
     /// True if the note stays when its mirror is deleted, because a way back needs it.
     pub const fn outlives_mirror(self) -> bool {
         matches!(self, Self::LateStart | Self::Compacted)
+    }
+
+    /// The key of this note about a whole mirror.
+    pub fn of_mirror(self, mirror: &Arc<str>) -> NoteKey {
+        self.of(mirror, &Arc::default())
     }
 
     /// The key of this note about a topic of a mirror.

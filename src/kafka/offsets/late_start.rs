@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::types::TopicPartition;
@@ -11,21 +12,29 @@ use truemirror_domain::types::TopicPartition;
 use crate::cluster::{Cluster, Metadata};
 use crate::offsets::OffsetKind;
 use crate::offsets::log_ends::topic_ends;
-use crate::offsets::times::look_up;
+use crate::offsets::times::{FirstRecord, first_record_since};
 
 const TOPICS_AT_ONCE: usize = 16;
 
 /// The first offset to copy of each partition. Leaves out a topic whose leaders do not respond.
+/// Without a `beginning`, the mirror begins now.
 #[truemirror_host::boxed]
 pub async fn first_offsets(
     source: &Cluster,
     metadata: &Metadata,
     topics: &[Arc<str>],
     start: Start,
+    beginning: Option<&Beginning>,
 ) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     // The ends come first, so that a record behind them is copied even if the look-up has not seen
     // it.
-    let ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;
+    let mut ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;
+    if let Some(beginning) = beginning {
+        for (topic, ends) in &mut ends {
+            beginning.limit(topic, metadata.topic_id(topic), ends);
+        }
+    }
+
     let Start::Time(time) = start else {
         return ends;
     };
@@ -33,11 +42,15 @@ pub async fn first_offsets(
     let mut look_ups = Vec::new();
     for (topic, mut offsets) in ends {
         look_ups.push(async move {
-            for (index, offset) in &mut offsets {
+            for (index, offset) in offsets.iter_mut().filter(|(_, offset)| **offset > 0) {
                 let partition = TopicPartition::of(&topic, *index);
                 let timeout = source.options().request_timeout;
-                let first_record = look_up(source, &partition, time, timeout).await.ok()?;
-                *offset = first_record.map_or(*offset, |record| record.offset.min(*offset));
+                let first_record = first_record_since(source, &partition, time, timeout).await;
+                *offset = match first_record.ok()? {
+                    FirstRecord::At(first) => first.min(*offset),
+                    FirstRecord::Nowhere => *offset,
+                    FirstRecord::Unknown => 0,
+                };
             }
             Some((topic, offsets))
         });

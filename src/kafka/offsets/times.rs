@@ -1,5 +1,4 @@
-//! Looks up times in a log, as `offsetsForTimes` of a `read_committed` consumer does. Must not
-//! retry.
+//! Looks up times in a log, as `offsetsForTimes` of a consumer does. Must not retry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +7,14 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_wire::api::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    EARLIEST, ListMaxTimestampRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
-use crate::network::errors::{ConnectError, RequestError};
+use crate::network::connection::Connection;
+use crate::network::errors::{ConnectError, RequestError, is_retriable_leader_error};
 
 /// A failed look-up. The text includes all causes.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -46,7 +47,21 @@ pub struct Timed {
     pub timestamp: i64,
 }
 
-/// The first record of this time or a later time. A control record counts too.
+/// The isolation levels of ListOffsets.
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
+
+/// Where a log has its first record of some time or a later time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstRecord {
+    At(i64),
+    /// The log has had no such record before the question.
+    Nowhere,
+    /// The broker finds none, but the log may have one.
+    Unknown,
+}
+
+/// The first decided record of this time or a later time. A control record counts too.
 #[truemirror_host::boxed]
 pub async fn look_up(
     cluster: &Cluster,
@@ -54,45 +69,124 @@ pub async fn look_up(
     time: i64,
     timeout: Duration,
 ) -> Result<Option<Timed>, LookUpError> {
-    let outcome = ask_leader(cluster, partition, time, timeout).await;
-    outcome.map_err(|cause| {
-        // The partition may have another leader.
-        cluster.request_refresh();
-        LookUpError {
-            side: cluster.side(),
-            partition: partition.clone(),
-            cause,
-        }
-    })
+    let asking = async {
+        let leader = Leader::of(cluster, partition, timeout).await?;
+        // Negative times stand for the ends of the log.
+        leader.ask(time.max(0), READ_COMMITTED).await
+    };
+    let outcome = asking.await;
+    outcome.map_err(|cause| failed(cluster, partition, cause))
 }
 
-async fn ask_leader(
+/// Like [`look_up`], but includes undecided records, and does not take "no offset" for "no record".
+///
+/// A broker searches only the first segment that has had such a time
+/// (`UnifiedLog.searchOffsetInLocalLog`). It finds nothing if that record lies below the log start,
+/// whatever the later segments have.
+pub(crate) async fn first_record_since(
     cluster: &Cluster,
     partition: &TopicPartition,
     time: i64,
     timeout: Duration,
-) -> Result<Option<Timed>, LookUpCause> {
-    let (leader, _) = cluster.leader(partition).ok_or(LookUpCause::NoLeader)?;
-    let connection = cluster.broker(leader, Lane::Compare).await;
-    let connection = connection.map_err(LookUpCause::Connect)?;
+) -> Result<FirstRecord, LookUpError> {
+    let time = time.max(0);
+    let asking = async {
+        let leader = Leader::of(cluster, partition, timeout).await?;
+        if let Some(record) = leader.ask(time, READ_UNCOMMITTED).await? {
+            return Ok(FirstRecord::At(record.offset));
+        }
+        if leader.confirms_no_record_since(time).await? {
+            return Ok(FirstRecord::Nowhere);
+        }
 
-    let requested = ListOffsetsPartition {
-        partition_index: partition.partition,
-        current_leader_epoch: LeaderEpoch::NONE,
-        // Negative times stand for the ends of the log.
-        timestamp: time.max(0),
+        // The record can have arrived after the first question.
+        let record = leader.ask(time, READ_UNCOMMITTED).await?;
+        Ok(record.map_or(FirstRecord::Unknown, |record| {
+            FirstRecord::At(record.offset)
+        }))
     };
-    let request = ListOffsetsRequest {
-        replica_id: BrokerId(-1),
-        isolation_level: 1,
-        topics: vec![ListOffsetsTopic {
-            name: Arc::clone(&partition.topic),
-            partitions: vec![requested],
-        }],
-    };
-    let response = connection.call(&request, timeout).await;
-    let topics = response.map_err(LookUpCause::Request)?.topics;
+    let outcome = asking.await;
+    outcome.map_err(|cause| failed(cluster, partition, cause))
+}
 
+fn failed(cluster: &Cluster, partition: &TopicPartition, cause: LookUpCause) -> LookUpError {
+    // The partition may have another leader.
+    cluster.request_refresh();
+    LookUpError {
+        side: cluster.side(),
+        partition: partition.clone(),
+        cause,
+    }
+}
+
+/// The connection to the leader of one partition.
+struct Leader<'p> {
+    connection: Connection,
+    partition: &'p TopicPartition,
+    timeout: Duration,
+}
+
+impl<'p> Leader<'p> {
+    async fn of(
+        cluster: &Cluster,
+        partition: &'p TopicPartition,
+        timeout: Duration,
+    ) -> Result<Self, LookUpCause> {
+        let (leader, _) = cluster.leader(partition).ok_or(LookUpCause::NoLeader)?;
+        let connection = cluster.broker(leader, Lane::Compare).await;
+        Ok(Self {
+            connection: connection.map_err(LookUpCause::Connect)?,
+            partition,
+            timeout,
+        })
+    }
+
+    async fn ask(&self, timestamp: i64, isolation_level: i8) -> Result<Option<Timed>, LookUpCause> {
+        let request = ListOffsetsRequest {
+            replica_id: BrokerId(-1),
+            isolation_level,
+            topics: self.question(timestamp),
+        };
+        let response = self.connection.call(&request, self.timeout).await;
+        answer_in(response.map_err(LookUpCause::Request)?.topics)
+    }
+
+    /// True if it is proven that a look-up of `time` without a result has missed no record.
+    async fn confirms_no_record_since(&self, time: i64) -> Result<bool, LookUpCause> {
+        // A broker before Kafka 3.0 does not tell the highest time. Its look-up is right if no
+        // record lies below the log start.
+        if !self.connection.offers::<ListMaxTimestampRequest>(7) {
+            let log_start = self.ask(EARLIEST, READ_UNCOMMITTED).await?;
+            return Ok(log_start.is_some_and(|start| start.offset == 0));
+        }
+
+        let request = ListMaxTimestampRequest {
+            replica_id: BrokerId(-1),
+            isolation_level: READ_UNCOMMITTED,
+            topics: self.question(MAX_TIMESTAMP),
+        };
+        let response = self.connection.call(&request, self.timeout).await;
+        match answer_in(response.map_err(LookUpCause::Request)?.topics) {
+            Ok(newest) => Ok(newest.is_some_and(|record| record.timestamp < time)),
+            // Other products offer the version without this timestamp.
+            Err(LookUpCause::Refused(code)) if !is_retriable_leader_error(code) => Ok(false),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    fn question(&self, timestamp: i64) -> Vec<ListOffsetsTopic> {
+        vec![ListOffsetsTopic {
+            name: Arc::clone(&self.partition.topic),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: self.partition.partition,
+                current_leader_epoch: LeaderEpoch::NONE,
+                timestamp,
+            }],
+        }]
+    }
+}
+
+fn answer_in(topics: Vec<ListOffsetsTopicResponse>) -> Result<Option<Timed>, LookUpCause> {
     let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
     let listed = partitions.next().ok_or(LookUpCause::LeftOut)?;
     listed.error_code.ok().map_err(LookUpCause::Refused)?;

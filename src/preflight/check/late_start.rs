@@ -33,7 +33,15 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         return;
     }
 
-    let planned = first_offsets(&source.cluster, &source_metadata, &names, start).await;
+    let beginning = pair.states.beginning(&label.into(), start);
+    let planned = first_offsets(
+        &source.cluster,
+        &source_metadata,
+        &names,
+        start,
+        beginning.as_ref(),
+    )
+    .await;
     let starts = topic_ends(
         &source.cluster,
         &source_metadata,
@@ -57,7 +65,14 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         ),
     );
 
-    let mut compacted = configs(source, &names).await;
+    // A topic that is copied whole keeps all keys.
+    let mut late_names = names;
+    late_names.retain(|name| {
+        let offsets = planned.get(name);
+        beginning.is_none()
+            || offsets.is_none_or(|offsets| offsets.values().any(|first| *first > 0))
+    });
+    let mut compacted = configs(source, &late_names).await;
     compacted.retain(|_, described| {
         described
             .as_ref()

@@ -11,6 +11,12 @@ use crate::schema::{wire_api, wire_struct};
 /// The timestamp that asks for the start of a log.
 pub const EARLIEST: i64 = -2;
 
+/// The timestamp that asks for the end of a log.
+pub const LATEST: i64 = -1;
+
+/// The timestamp that asks for the highest time in a log. Needs [`ListMaxTimestampRequest`].
+pub const MAX_TIMESTAMP: i64 = -3;
+
 wire_api! {
     "ListOffsets" key 2, versions 6..=6, flexible from 6:
     ListOffsetsRequest => ListOffsetsResponse throttled
@@ -65,6 +71,27 @@ wire_struct! {
         timestamp: i64 [1..] = -1,
         offset: i64 [1..] = -1,
         leader_epoch: LeaderEpoch [4..] = LeaderEpoch::NONE,
+    }
+}
+
+wire_api! {
+    "ListOffsets" key 2, versions 7..=7, flexible from 6:
+    ListMaxTimestampRequest => ListMaxTimestampResponse throttled
+}
+
+wire_struct! {
+    /// The same fields in the version of Kafka 3.0, which also takes [`MAX_TIMESTAMP`].
+    pub struct ListMaxTimestampRequest {
+        replica_id: BrokerId [0..] = BrokerId(-1),
+        isolation_level: i8 [2..],
+        topics: Vec<ListOffsetsTopic> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct ListMaxTimestampResponse {
+        throttle_time_ms: i32 [2..],
+        topics: Vec<ListOffsetsTopicResponse> [0..],
     }
 }
 

@@ -9,7 +9,7 @@ use crate::support::operate::{check, done, offline, operate, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::status::{wait_failed, wait_mirrored};
-use crate::support::steps::{produce, reconfigure};
+use crate::support::steps::{end, grow, produce, reconfigure, trim};
 
 fn start_with(
     source: &KafkaCluster,
@@ -128,7 +128,7 @@ async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_copy_begins_where_the_file_says_now() {
+async fn a_new_copy_begins_at_the_beginning_until_the_file_has_another_start() {
     let (source, destination) = shared_pair().await;
     let topic = unique("late-again");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -144,7 +144,65 @@ async fn a_new_copy_begins_where_the_file_says_now() {
     wait_mirrored(&mut daemon, &topic, 0).await;
 
     produce(source, &topic, 0, &records(3, 2)).await;
-    wait_for_lines(destination, &topic, 2).await;
+    wait_for_lines(destination, &topic, 7).await;
+
+    // No record has this time, so the copy begins at the present end.
+    end(&mut daemon).await;
+    let file = std::fs::read_to_string(daemon.config_file()).unwrap();
+    let mut daemon = Daemon::start(&file.replace("'latest'", "'2200-01-01T00:00:00Z'"));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    destination.delete_topic(&topic).await;
+    wait_failed(&mut daemon, &topic, 0, &["deleted"]).await;
+    done(&mut daemon, &["recover", "--topics", &topic, "--yes"]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+
+    produce(source, &topic, 0, &records(4, 3)).await;
+    wait_for_lines(destination, &topic, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_start_leaves_out_no_later_topic_and_no_record_behind_a_wrong_clock() {
+    let (source, destination) = shared_pair().await;
+    let stem = unique("late-whole");
+    let [idle, masked, later] = ["idle", "masked", "later"].map(|name| format!("{stem}-{name}"));
+    let old = |seed, count| {
+        let mut written = records(seed, count);
+        for record in &mut written {
+            record.timestamp = Some(1_600_000_000_000);
+        }
+        written
+    };
+    source.create_topic(&idle, 1, 1, &[]).await;
+    produce(source, &idle, 0, &old(1, 20)).await;
+
+    // The first segment has its only new time below the log start, so the broker finds no offset.
+    // The present time of the last records rolls the segment.
+    let configs = [("segment.ms", "1"), ("retention.ms", "-1")];
+    source.create_topic(&masked, 1, 1, &configs).await;
+    let mut first_segment = old(2, 3);
+    first_segment[0].timestamp = Some(1_700_000_001_000);
+    produce(source, &masked, 0, &first_segment).await;
+    produce(source, &masked, 0, &records(3, 5)).await;
+    trim(source, &masked, 1).await;
+
+    let pattern = format!("{stem}-.*");
+    let key = "start = '2023-11-14T22:13:20Z'";
+    let mut daemon = start_with(source, destination, &pattern, key, "");
+    wait_mirrored(&mut daemon, &idle, 0).await;
+    wait_mirrored(&mut daemon, &masked, 0).await;
+    wait_for_lines(destination, &masked, 7).await;
+    wait_for_lines(destination, &idle, 0).await;
+
+    end(&mut daemon).await;
+    source.create_topic(&later, 1, 1, &[]).await;
+    produce(source, &later, 0, &old(4, 10)).await;
+    grow(source, &idle, 2).await;
+    produce(source, &idle, 1, &old(5, 4)).await;
+    daemon.start_again();
+    wait_mirrored(&mut daemon, &later, 0).await;
+    wait_for_lines(destination, &later, 10).await;
+    wait_mirrored(&mut daemon, &idle, 1).await;
+    wait_for_lines(destination, &idle, 4).await;
 }
 
 async fn wait_for_lines(cluster: &KafkaCluster, topic: &str, count: usize) {
