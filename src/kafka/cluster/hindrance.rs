@@ -1,18 +1,11 @@
-//! Tells a cluster that lives, but gives us no responses, from a silent one. Asks a broker for a
-//! sign of life while a quota mutes a connection. Must not decide what follows for a stop.
+//! Tells a cluster that lives, but gives us no responses, from a silent one. Must not send a
+//! request.
 
-use std::time::Duration;
+use tokio::time::Instant;
 
-use kafka_protocol::messages::MetadataRequest;
-use tokio::time::{Instant, sleep};
-
-use super::{Cluster, ClusterError, ClusterState, Lane};
+use super::{Cluster, ClusterError, Lane};
 use crate::network::errors::is_login_failure;
-use crate::network::pool::{Key, PoolLane};
-
-/// The pause between two questions while a connection is muted. It is shorter than the silence
-/// after which a stop doubts its source.
-const PULSE_INTERVAL: Duration = Duration::from_millis(500);
+use crate::network::pool::Key;
 
 /// Why a cluster that lives has not answered a request in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,35 +54,5 @@ impl Cluster {
             .iter()
             .any(is_for_metadata)
             .then_some(Hindrance::Throttled)
-    }
-}
-
-impl ClusterState {
-    /// A muted connection says nothing, sometimes for minutes, whether its broker lives or not.
-    /// Brokers mute single connections, so a question on another one shows the truth. Never ends.
-    pub(super) async fn take_pulse_while_muted(&self) {
-        let is_of_caller = |key: &Key| key.lane() != PoolLane::Pulse;
-        loop {
-            self.pool.until_throttled().await;
-            sleep(PULSE_INTERVAL).await;
-
-            while self.pool.muted().iter().any(is_of_caller) {
-                if self.has_pulse().await {
-                    self.sign_of_life.note(Instant::now());
-                }
-                sleep(PULSE_INTERVAL).await;
-            }
-        }
-    }
-
-    async fn has_pulse(&self) -> bool {
-        let Ok(connection) = self.any(PoolLane::Pulse).await else {
-            return false;
-        };
-
-        let brokers_only = MetadataRequest::default().with_topics(Some(Vec::new()));
-        let limit = self.options.request_timeout;
-        let (_, response) = self.ask_any(connection, &brokers_only, limit).await;
-        response.is_ok()
     }
 }

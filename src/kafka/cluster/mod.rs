@@ -48,6 +48,10 @@ const TRIED_AT_ONCE: usize = 3;
 /// The most tries of one refresh. A lost connection leads to another try at another broker.
 const REFRESH_TRIES: u32 = 3;
 
+/// The pause between two questions while a connection is muted. It is shorter than the silence
+/// after which a stop doubts its source.
+const PULSE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
@@ -532,6 +536,34 @@ impl ClusterState {
                 Err(source) => return Err(ClusterError::Request { side, source }),
             }
         }
+    }
+
+    /// A muted connection says nothing, sometimes for minutes, whether its broker lives or not.
+    /// Brokers mute single connections, so a question on another one shows the truth. Never ends.
+    async fn take_pulse_while_muted(&self) {
+        let is_of_caller = |key: &Key| key.lane() != PoolLane::Pulse;
+        loop {
+            self.pool.until_throttled().await;
+            sleep(PULSE_INTERVAL).await;
+
+            while self.pool.muted().iter().any(is_of_caller) {
+                if self.has_pulse().await {
+                    self.sign_of_life.note(Instant::now());
+                }
+                sleep(PULSE_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn has_pulse(&self) -> bool {
+        let Ok(connection) = self.any(PoolLane::Pulse).await else {
+            return false;
+        };
+
+        let brokers_only = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let limit = self.options.request_timeout;
+        let (_, response) = self.ask_any(connection, &brokers_only, limit).await;
+        response.is_ok()
     }
 
     /// Notes if the last address that was tried belongs to another cluster.
