@@ -1,6 +1,7 @@
 //! Reads the whole state topic into the read model. Must not write.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -303,11 +304,20 @@ impl Tail {
 
 /// The state records of a batch with their offsets. An unknown record gets only a DEBUG line,
 /// because the coordinator of the partition counts and logs it.
-fn state_records<E>(
+fn state_records<E: Display>(
     content: impl Iterator<Item = Result<Record, E>>,
     partition: &TopicPartition,
 ) -> impl Iterator<Item = (i64, ShardRecord)> {
-    decode_known(content.map_while(Result::ok), move |offset, error| {
+    let readable = content.map_while(move |record| {
+        let warn_of_rest = |error: &E| {
+            warn!(
+                %partition, %error,
+                "cannot read a record of the state topic, skipping the rest of its batch"
+            );
+        };
+        record.inspect_err(warn_of_rest).ok()
+    });
+    decode_known(readable, move |offset, error| {
         debug!(%partition, offset, %error, "ignoring an unknown state record");
     })
 }
