@@ -76,8 +76,9 @@ pub(super) struct SwitchRun<'s> {
     clock: SwitchClock,
     /// The switch as this process has last recorded it, with the changes for its next record.
     switch: SwitchValue,
-    /// What applications can miss. These become warnings if the switch reaches its stop.
-    losses: Vec<String>,
+    /// The records and commits that applications can miss. These become warnings if the switch
+    /// reaches its stop. `None` until this process has looked for them.
+    losses: Option<Vec<String>>,
 }
 
 impl<'s> SwitchRun<'s> {
@@ -86,7 +87,7 @@ impl<'s> SwitchRun<'s> {
             switcher,
             clock,
             switch,
-            losses: Vec::new(),
+            losses: None,
         }
     }
 
@@ -197,7 +198,7 @@ impl<'s> SwitchRun<'s> {
         let topic_set = topics.iter().cloned().collect();
         switcher.configs.clone().last_round(&topic_set).await;
 
-        self.losses = Box::pin(switcher.losses(topics)).await;
+        self.losses = Some(Box::pin(switcher.losses(topics)).await);
         switcher.check_rights(topics, &self.switch.options).await
     }
 
@@ -213,6 +214,12 @@ impl<'s> SwitchRun<'s> {
         let switcher = self.switcher;
         let topics = &self.switch.topics;
 
+        // A switch that resumes behind its check has not looked for them in this process.
+        let losses = match &mut self.losses {
+            Some(losses) => losses,
+            unknown @ None => unknown.insert(Box::pin(switcher.losses(topics)).await),
+        };
+
         // The comparison of the logs follows, and sees the markers of all transactions that have
         // ended by now.
         let (transactions, commits, failed_jobs) = tokio::join!(
@@ -221,7 +228,7 @@ impl<'s> SwitchRun<'s> {
             switcher.context().jobs.last_rounds()
         );
 
-        let jobs = check_failures(failed_jobs, &mut self.losses);
+        let jobs = check_failures(failed_jobs, losses);
         match jobs.and(transactions).and(commits) {
             Ok(()) => Event::Committed,
             Err(event) => event,
@@ -275,7 +282,7 @@ impl<'s> SwitchRun<'s> {
     /// Records the stop of all topics. From then on the switch cannot be given up. `compared_at` is
     /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
-        for loss in std::mem::take(&mut self.losses) {
+        for loss in self.losses.take().unwrap_or_default() {
             self.add_warning(loss);
         }
         self.switch.spend(self.time_since_last_record());

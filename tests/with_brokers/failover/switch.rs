@@ -7,7 +7,7 @@ use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, refused, text};
 use crate::support::producer::{Load, every_partition, records};
-use crate::support::steps::{arrives, end_of, grow, produce, start, wait_in};
+use crate::support::steps::{arrives, end_of, grow, produce, restart, start, wait_in};
 use crate::support::transactions::EmptyTransaction;
 use crate::support::{HANG, poll_until};
 
@@ -152,4 +152,40 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
     assert!(!printed.contains("WARNING"), "{printed}");
     assert_eq!(end_of(destination, &topic).await, 6);
     arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
+    let (source, destination) = shared_pair().await;
+    let [topic, group] = ["switch-resumed", "switch-left-out"].map(unique);
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    commit(source, &group, &[(topic.as_str(), 0, 4)], "").await;
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
+    let without_groups = config(&from, &to, &[&topic], "[mirror.groups]\nsync = false");
+    let mut daemon = Daemon::start(&without_groups);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+
+    // The load keeps the switch behind its check, which has found the group.
+    let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 1));
+    let server = daemon.addr_of("listener ready").await.to_string();
+    let _switch = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))
+        .args(SWITCH)
+        .args(["--server", &server])
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    poll_until("the switch waits for the producer", async || {
+        let shown = done(&mut daemon, &["describe"]).await;
+        let waits = shown.contains("the source still gets records");
+        waits.then_some(()).ok_or(shown)
+    })
+    .await;
+
+    restart(&mut daemon).await;
+    load.stop().await;
+    daemon
+        .wait_logged(&["[mirror.groups] leaves out", &group])
+        .await;
 }
