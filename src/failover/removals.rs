@@ -12,6 +12,7 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata, Topics};
 use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
 use truemirror_sync::jobs::context::MirrorContext;
@@ -58,7 +59,8 @@ impl Previews {
         let mut names = query.topic_names.clone();
         names.retain(|name| {
             let record = model.topic(mirror, name).unwrap_or_default();
-            query.starts || record.desired == DesiredState::Mirroring
+            // No mirror copies a rescue topic: `recover` only acknowledges its task.
+            !is_rescue_topic(name) && (query.starts || record.desired == DesiredState::Mirroring)
         });
 
         let topics = if may_remove && !names.is_empty() {
