@@ -82,14 +82,25 @@ fn probe(filter: &TopicFilter, scope: &Scope) -> Option<Arc<str>> {
 
     let may_be_selected = match scope {
         Scope::Name(_) => filter.matches(&copy),
-        // Only a pattern with an open end excludes all names that the example stands for.
-        Scope::Prefix(_) | Scope::All => !filter
-            .exclude
-            .matching(&original)
-            .any(|pattern| pattern.ends_with(".*") || pattern.ends_with(".+")),
+        Scope::Prefix(start) => !excludes_all_from(filter, start),
+        Scope::All => !excludes_all_from(filter, ""),
     };
     let is_possible = scope.can_have_topics() && may_be_mirrored(&original, false);
     (may_be_selected && is_possible).then_some(copy)
+}
+
+/// True if `exclude` surely matches every name that begins with `start`. That it matches an example
+/// says nothing about the other names.
+fn excludes_all_from(filter: &TopicFilter, start: &str) -> bool {
+    let patterns = filter.exclude.texts();
+    let mut heads = patterns.filter_map(|pattern| pattern.strip_suffix(".*"));
+    heads.any(|head| {
+        let begins_with_name = || {
+            let mut names = Scope::spelled_names(head).into_iter();
+            names.any(|name| start.starts_with(&name))
+        };
+        head.is_empty() || (!head.contains('|') && begins_with_name())
+    })
 }
 
 #[cfg(test)]
@@ -125,6 +136,17 @@ mod tests {
             joined(&named_topics(&filter(&include, "eu."))),
             "eu.a.b eu.c"
         );
+    }
+
+    #[test]
+    fn an_exclude_that_matches_only_the_example_leaves_the_probe() {
+        for (exclude, is_probed) in [(r".*\..*", true), (".*mirror.*", true), (".*", false)] {
+            let mut filter = filter(&[".*"], "");
+            filter.exclude.push(exclude).unwrap();
+
+            let probes = pattern_probes(&filter, &BTreeSet::new());
+            assert_eq!(probes.len(), usize::from(is_probed), "{exclude}");
+        }
     }
 
     #[test]
