@@ -71,8 +71,9 @@ impl ReadModel {
     fn beginning_by_copies(&self, mirror: &Arc<str>) -> Option<Beginning> {
         let mut topics = BTreeMap::new();
         for (name, start) in self.late_starts(mirror) {
-            // The note of a deleted mirror with the same name has no record beside it.
-            if self.topic(mirror, &name).is_some() {
+            // The note of a deleted mirror with the same name is about another copy.
+            let record = self.topic(mirror, &name);
+            if record.is_some_and(|record| start.copy == record.destination_topic_id.into()) {
                 let old_ends = OldEnds {
                     original: start.original,
                     ends: start.first_offsets,
