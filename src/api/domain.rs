@@ -74,8 +74,8 @@ pub mod fill {
 
 pub mod forecast {
     pub use truemirror_domain::failover::forecast::{
-        Batch, Count, Forecast, Loss, Repeat, StopTime, Tail, UncommittedTransaction as Open,
-        repeated,
+        Batch, Count, Forecast, Repeat, StopTime, Tail, UncommittedTransaction as Open,
+        Uncopied as Loss, repeated,
     };
 }
 

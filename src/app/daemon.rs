@@ -66,7 +66,10 @@ impl Daemon {
         let (states, cluster) =
             startup.start_coordinators(&identity, &group, clusters_differ.clone())?;
 
+        let inspections = Arc::new(Peers::new(startup.to_peers.clone()));
         let process = ProcessParts {
+            sidecar_id: Arc::clone(&identity.sidecar_id),
+            inspections: Arc::clone(&inspections),
             metrics: metrics.clone(),
             to_destination: startup.to_destination.clone(),
             states: states.clone(),
@@ -98,7 +101,7 @@ impl Daemon {
             group,
             states,
             state_partitions: config.state.partitions,
-            inspections: Arc::new(Peers::new(startup.to_peers.clone())),
+            inspections,
         };
         let state_error = startup.start_watches(&view, cluster);
         let status = view.status_source(started_at_seconds, config);

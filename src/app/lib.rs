@@ -6,6 +6,7 @@ mod daemon;
 mod error;
 mod mirror_tasks;
 mod mirrors;
+mod owners;
 mod probes;
 mod reload;
 mod service;

@@ -23,13 +23,15 @@ use truemirror_failover::listing::Lister;
 use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::Switcher;
 use truemirror_failover::write_fence::WriteFence;
-use truemirror_failover::{epochs, source_watch};
+use truemirror_failover::{epochs, source_watch, stop_results};
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::MirrorParts;
+use truemirror_mirror::observer::{Observer, ObserverRequests};
 use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
@@ -40,16 +42,20 @@ use truemirror_sync::configs::{ConfigSync, bulk_fill};
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
-use truemirror_sync::late_starts;
 use truemirror_sync::topics::{self, TopicsError, TopicsOptions};
+use truemirror_sync::{late_starts, selection_note};
 use truemirror_takeover::Takeover;
 
 use crate::connections::{new_cluster, secured};
 use crate::error::AppError;
+use crate::owners::Owners;
 use crate::view::MirrorView;
 
 /// The parts of the process that all mirrors use.
 pub(super) struct ProcessParts {
+    pub(super) sidecar_id: Arc<str>,
+    /// The connections for questions to other processes.
+    pub(super) inspections: Arc<Peers>,
     pub(super) metrics: Metrics,
     pub(super) to_destination: Secured,
     pub(super) states: Handle,
@@ -57,7 +63,7 @@ pub(super) struct ProcessParts {
     pub(super) stop: CancellationToken,
 }
 
-/// What a mirror is built from.
+/// The configuration and the parts of the process from which a mirror is built.
 pub(super) struct MirrorBuilder<'a> {
     pub(super) config: &'a Config,
     pub(super) mirror: &'a Mirror,
@@ -99,7 +105,14 @@ impl MirrorBuilder<'_> {
         };
         let (status, shown_status) = watch::channel(Arc::new(self.first_status(&context)));
         let (switch_rounds, switch_requests) = SwitchRounds::channel();
-        let view = self.view(configs, switch_rounds, shown_status, takeover.clone());
+        let (observer, observer_requests) = Observer::channel();
+        let view = self.view(
+            configs,
+            switch_rounds,
+            shown_status,
+            observer,
+            takeover.clone(),
+        );
 
         let (last_round, last_round_requests) = LastRound::channel();
         let read_only = Arc::new(ReadOnly::new(context.clone(), mirror.read_only));
@@ -123,7 +136,7 @@ impl MirrorBuilder<'_> {
             hold_requests,
         );
 
-        let parts = self.data_path_parts(&context, hold, status, takeover);
+        let parts = self.data_path_parts(&context, hold, status, observer_requests, takeover);
         let copying = truemirror_mirror::run(parts, upstream);
 
         let tasks = MirrorTasks {
@@ -248,6 +261,7 @@ impl MirrorBuilder<'_> {
         configs: ConfigSync,
         switch_rounds: SwitchRounds,
         status: watch::Receiver<Arc<MirrorStatus>>,
+        observer: Observer,
         takeover: Option<Takeover>,
     ) -> MirrorView {
         let Self { config, mirror, .. } = *self;
@@ -281,7 +295,8 @@ impl MirrorBuilder<'_> {
             context.states.model(),
             upstream,
             context.states.pairing(&mirror.name),
-        );
+        )
+        .in_process(&context.states);
         let previews = Previews {
             context: context.clone(),
             settings: Arc::new(Settings::of(mirror, context.request_timeout)),
@@ -290,8 +305,16 @@ impl MirrorBuilder<'_> {
         };
         let forecaster =
             Forecaster::new(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
+        let owners = Owners {
+            mirror: Arc::clone(&context.mirror),
+            observer,
+            sidecar_id: Arc::clone(&self.process.sidecar_id),
+            group: self.process.group.clone(),
+            peers: Arc::clone(&self.process.inspections),
+        };
 
         MirrorView {
+            owners,
             topics: context.topics.clone(),
             status,
             configured: ConfiguredMirror {
@@ -340,9 +363,18 @@ impl MirrorBuilder<'_> {
                 Arc::clone(&read_only),
                 is_fenced,
             ));
+            let filter = mirror.topics.filter.clone();
+            jobs.push(selection_note::run(context.clone(), filter));
         }
 
+        let owners = view.owners.clone();
+        let observe = move || {
+            let owners = owners.clone();
+            async move { owners.observe().await }.boxed()
+        };
+
         jobs.extend([
+            stop_results::run(context.clone(), Arc::new(observe)),
             view.configs.clone().run(),
             bulk_fill::run(context.clone()),
             view.switcher.clone().run(),
@@ -407,6 +439,7 @@ impl MirrorBuilder<'_> {
         context: &MirrorContext,
         hold: mpsc::Sender<Arc<str>>,
         status: watch::Sender<Arc<MirrorStatus>>,
+        observer_requests: ObserverRequests,
         takeover: Option<Takeover>,
     ) -> MirrorParts {
         MirrorParts {
@@ -420,6 +453,7 @@ impl MirrorBuilder<'_> {
             topics: context.topics.clone(),
             hold,
             status,
+            observer_requests,
             metrics: context.metrics.clone(),
             wall_clock_ms,
             states: context.states.clone(),

@@ -205,14 +205,18 @@ impl Probes {
                 let mut is_alive = false;
                 while !is_alive && let Some(report) = reports.next().await {
                     let verdict = report.as_ref().and_then(|report| report.mirrors.first());
-                    is_alive = verdict.is_some_and(|verdict| {
-                        verdict.source.answers == Some(true) || verdict.source.is_hindered
-                    });
+                    match verdict.map(|verdict| &verdict.source) {
+                        Some(source) if source.answers == Some(true) => {
+                            mirror.source_contact.answered_elsewhere();
+                        }
+                        Some(source) if source.is_hindered => {
+                            mirror.source_contact.hindered_elsewhere();
+                        }
+                        Some(_) | None => continue,
+                    }
+                    is_alive = true;
                 }
 
-                if is_alive {
-                    mirror.source_contact.answered_elsewhere();
-                }
                 if !is_alive || (self.has_withdrawn_from(name) && !self.is_stopping(name)) {
                     not_before.insert(Arc::clone(name), Instant::now() + INTERVAL);
                 }

@@ -9,14 +9,18 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::BrokerId;
 use truemirror_failover::epochs;
 use truemirror_kafka::membership::Identity;
+use truemirror_readiness::{Depth, Report};
 use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
 use truemirror_sync::access::left_fences;
 use truemirror_wire::mirror_rpc::{
-    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
+    MirrorMember, MirrorRemovals, RemovalQuery,
 };
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -78,6 +82,32 @@ impl Sources for View {
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>> {
         let view = self.clone();
         async move { serde_json::to_vec(&view.report(request).await).unwrap_or_default() }.boxed()
+    }
+
+    fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report> {
+        let view = self.clone();
+        let request = Depth::Lag.request(Some(mirror), SILENT);
+        async move { view.report(request).await }.boxed()
+    }
+
+    fn describe_copies(
+        &self,
+        request: DescribeCopiesRequest,
+    ) -> BoxFuture<'static, DescribeCopiesResponse> {
+        let mirror = self.mirror(&request.mirror_name);
+        let refresh_interval = mirror
+            .as_ref()
+            .map(|view| view.lister.context.refresh_interval);
+        let owners = mirror.map(|view| view.owners);
+
+        Box::pin(async move {
+            let observations = match owners {
+                Some(owners) if request.is_forwarded => owners.observer.observe().await,
+                Some(owners) => owners.observe().await,
+                None => Observations::new(),
+            };
+            DescribeCopiesResponse::of(observations, refresh_interval)
+        })
     }
 
     fn blocked_stop(&self, mirror: &str) -> Option<String> {

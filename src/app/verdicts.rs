@@ -1,14 +1,16 @@
-//! The verdicts on readiness in a running process: on request, and regularly for the log and a
-//! metric. Must not judge: `readiness` does.
+//! The verdicts on readiness in a running process: on request, and regularly for the log and the
+//! metrics. Must not judge: `readiness` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use prometheus::core::Number;
 use tracing::warn;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_kafka::cluster::Topics;
@@ -62,6 +64,7 @@ impl View {
     /// A cluster counts as silent only if no process reaches it.
     #[truemirror_host::boxed]
     pub(crate) async fn report(&self, request: DescribeReadinessRequest) -> Report {
+        let is_loading = !self.states.model().is_loaded();
         let mirrors = self.mirrors();
         let mut inspections = Vec::new();
         for mirror in mirrors.iter() {
@@ -77,7 +80,7 @@ impl View {
             mirrors: join_all(inspections).await.concat(),
             coordinates: names.filter(|name| self.states.coordinates(name)).collect(),
             is_impaired: self.is_impaired(),
-            is_loading: !self.states.model().is_loaded(),
+            is_loading,
             peers: self
                 .others()
                 .iter()
@@ -125,7 +128,7 @@ impl View {
 
         // `Err` is no failure: it ends the join without waiting for the other processes.
         let here = async {
-            let verdicts = mirror.inspector.inspect(depth, limit).await;
+            let verdicts = self.inspect_here(mirror, depth, limit).await;
             if others.is_empty() || silent_clusters(&verdicts) == 0 {
                 Err(verdicts)
             } else {
@@ -147,6 +150,20 @@ impl View {
             own.findings.extend(failed_jobs(mirror));
         }
         verdicts
+    }
+
+    async fn inspect_here(
+        &self,
+        mirror: &MirrorView,
+        depth: Depth,
+        limit: Duration,
+    ) -> Vec<Verdict> {
+        let observations = if depth == Depth::Lag {
+            mirror.owners.observe().await
+        } else {
+            Observations::new()
+        };
+        mirror.inspector.inspect(depth, limit, &observations).await
     }
 
     /// The report of the first of `others` that reaches both clusters of the mirror.
@@ -181,8 +198,8 @@ impl View {
             .filter(reaches_clusters)
     }
 
-    /// Logs new findings of the mirrors that this process coordinates, and counts them in the
-    /// metric. Runs until it is dropped.
+    /// Logs new findings of the mirrors that this process coordinates, and shows findings and
+    /// losses in the metrics. Runs until it is dropped.
     pub(crate) async fn watch_verdicts(self, metrics: Metrics) {
         let mut logged = BTreeSet::new();
         loop {
@@ -196,12 +213,13 @@ impl View {
                     let removal = remove_old_notes(&mirror.lister.context);
                     tokio::time::timeout(LONGEST_TIMEOUT, removal).await.ok();
 
-                    let request = Depth::Findings.request(Some(name), LONGEST_TIMEOUT);
+                    let request = Depth::Lag.request(Some(name), LONGEST_TIMEOUT);
                     verdicts.extend(self.report(request).await.mirrors);
                 }
             }
 
             count_findings(&verdicts, &metrics);
+            show_losses(&verdicts, &metrics);
             logged = log_new_findings(&verdicts, &logged);
         }
     }
@@ -233,6 +251,37 @@ fn count_findings(verdicts: &[Verdict], metrics: &Metrics) {
                 &finding.code,
             ];
             metrics.findings.with_label_values(&labels).inc();
+        }
+    }
+}
+
+fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
+    let gauges = [
+        &metrics.loss_min_records,
+        &metrics.loss_max_records,
+        &metrics.loss_max_seconds,
+    ];
+    for gauge in gauges {
+        gauge.reset();
+    }
+
+    for verdict in verdicts.iter().filter(|verdict| verdict.leads()) {
+        let Some(loss) = &verdict.loss else { continue };
+        let labels: [&str; 3] = [
+            &verdict.mirror,
+            &verdict.source.name,
+            &verdict.destination.name,
+        ];
+        let bounds = [
+            Some(loss.least_records.into_f64()),
+            loss.most_records.map(Number::into_f64),
+            loss.most_seconds,
+        ];
+
+        // An unknown upper bound lies above every threshold of an alert.
+        for (gauge, bound) in gauges.into_iter().zip(bounds) {
+            let value = bound.unwrap_or(f64::INFINITY);
+            gauge.with_label_values(&labels).set(value);
         }
     }
 }

@@ -39,6 +39,8 @@ use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
+use crate::owners::Owners;
+
 /// Time limit for the connection to another process, and for its response. The status page waits
 /// meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,6 +62,7 @@ pub(super) struct MirrorView {
     pub(super) previews: Previews,
     pub(super) switcher: Switcher,
     pub(super) inspector: Arc<Inspector>,
+    pub(super) owners: Owners,
 }
 
 impl MirrorView {
@@ -176,8 +179,8 @@ impl View {
             let last_contact = metrics
                 .source_last_contact_seconds
                 .with_label_values(&labels);
-            // The alert must also fire for a source that lives, but admits no login.
-            last_contact.set(silent_seconds(mirror.source_contact.since_last_response()));
+            let source = mirror.source_contact.view_of_responses();
+            last_contact.set(silent_seconds(source.since_last_answer));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
             stop_estimate.set(mirror.forecaster.stop_time().silent.as_secs_f64());
         }
@@ -300,7 +303,7 @@ async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerResponse {
 fn destination_view(mirrors: &[MirrorView]) -> ContactView {
     let views = mirrors
         .iter()
-        .map(|mirror| mirror.destination_contact.view());
+        .map(|mirror| mirror.destination_contact.view_of_responses());
     let best = views.min_by_key(|view| {
         let since = view.since_last_answer;
         (!view.reachable, since.is_none(), since)

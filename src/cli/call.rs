@@ -42,7 +42,7 @@ pub async fn call(command: Command) -> Result<u8, OperateError> {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
             operate::delete(&target, args.dry_run).await?
         }
-        Command::Stop(args) => stop(args).await?,
+        Command::Stop(args) => return stop(args).await,
         Command::Switch(args) => switch(args).await?,
         _ => return Ok(exit::USAGE),
     };
@@ -50,9 +50,10 @@ pub async fn call(command: Command) -> Result<u8, OperateError> {
     Ok(exit::of_success(has_succeeded))
 }
 
-async fn stop(args: StopArgs) -> Result<bool, OperateError> {
+async fn stop(args: StopArgs) -> Result<u8, OperateError> {
     let to = args.direction.to.as_deref();
     let mut flags = args.flags;
+    flags.wait |= flags.json;
     if to.is_some() {
         flags.change.topics.select_all_unless_named();
         // With --to, exit code 0 means that clients can start.

@@ -1,7 +1,9 @@
 //! All commands, with their help. Must not run a command: `program` does.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use truemirror_preflight::check::GrantFlags;
 use truemirror_setup::init::InitArgs;
@@ -17,6 +19,10 @@ use crate::operate::{
 };
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
+
+/// The time limit of `stop --wait` without `--timeout`. It covers the waits for new partitions, for
+/// the last records and for the last commits of a source that has answered.
+const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -47,7 +53,16 @@ impl CommandLine {
         line: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
         let matches = with_groups(Self::command()).try_get_matches_from(line)?;
-        Self::from_arg_matches(&matches)
+        let mut read = Self::from_arg_matches(&matches)?;
+
+        // A process that cannot serve a stop must not keep the operator as long as a source may.
+        if let Command::Stop(args) = &mut read.command
+            && let Some((_, of_stop)) = matches.subcommand()
+            && of_stop.value_source("timeout") == Some(ValueSource::DefaultValue)
+        {
+            args.flags.wait_limit = Some(DEFAULT_STOP_WAIT);
+        }
+        Ok(read)
     }
 
     /// The value of `--site`. An empty value counts as none.
@@ -157,6 +172,10 @@ pub enum Command {
     /// need a failback first; pause is reversible. The command asks for confirmation. Without a
     /// terminal it needs --yes.
     ///
+    /// With --wait the command ends with the result: whether the source has answered, and how many
+    /// records stay there. A source that has answered during the stop may be away for a minute
+    /// before truemirror goes on without it.
+    ///
     /// With --dry-run the command changes nothing. It shows what a failover would lose if the
     /// source died now.
     #[command(visible_aliases = ["promote", "failover"], after_help = help::STOP_HELP)]
@@ -176,7 +195,8 @@ pub enum Command {
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed
     /// deletions. Remove the cause first: truemirror describe --failed shows it. For a stopped
-    /// topic it acknowledges writes to the source, and ends the watch for them.
+    /// topic it acknowledges the records that the stop has left at the source, and later writes
+    /// there, whose watch then ends.
     ///
     /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
     /// terminal.
@@ -309,7 +329,12 @@ mod tests {
                 "truemirror failover -m m --all --dry-run --max-loss 0 --max-lag 30s",
                 true,
             ),
-            ("truemirror stop -m m --all --max-loss 5", false),
+            ("truemirror stop -m m --all --max-loss 5", true),
+            ("truemirror stop -m m --all --dry-run --json", false),
+            (
+                "truemirror stop -m m --all --dry-run --abandon-source",
+                false,
+            ),
             ("truemirror pause -m m", false),
             ("truemirror pause -m m --all --topics a", false),
             ("truemirror pause --topics a", true),

@@ -10,6 +10,8 @@ pub const USAGE: u8 = 2;
 pub const ABOVE_LIMIT: u8 = 3;
 /// `status`: a switch would work, but an operator has tasks.
 pub const HAS_TASKS: u8 = 4;
+/// `stop --wait`: the topics are writable, but decided records stay at a source that answers.
+pub const INCOMPLETE: u8 = 5;
 /// The configuration is wrong (`EX_CONFIG` of sysexits.h).
 pub const BAD_CONFIG: u8 = 78;
 

@@ -13,8 +13,9 @@ Exit codes:
   0   done
   1   refused or failed
   2   wrong usage
-  3   stop --dry-run: a failover now would lose more than --max-loss or --max-lag allow
+  3   stop: a failover now would lose more than --max-loss or --max-lag allow
   4   status: a switch would work, but there are tasks
+  5   stop --wait: writable, but the copy lacks records of a source that answers
   78  bad configuration: the output lists every fault with line and column";
 
 pub const INIT_HELP: &str = "\
@@ -82,7 +83,8 @@ Examples:
   truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for \
                          schedulers
   truemirror stop --mirror eu-to-us --topics orders
-  truemirror failover --to us --yes --wait                        # for scripts";
+  truemirror failover --to us --yes --wait                        # for scripts
+  truemirror failover --to us --yes --abandon-source              # ends the wait for the source";
 
 pub const SWITCH_HELP: &str = "\
 Examples:

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::shard::{
-    Command, EpochChange, FenceChange, Refusal, Selected, StopOptions, SwitchRefusal,
+    Command, EpochChange, FenceChange, Refusal, Selected, StopFacts, StopOptions, SwitchRefusal,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
@@ -17,7 +17,9 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
+use truemirror_domain::state_topic::stop::StopResult;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
@@ -155,6 +157,39 @@ decisions! {
         draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
     }
 
+    /// See `Draft::stop_noted_topics`.
+    #[doc(hidden)]
+    fn stop_noted_topics(
+        draft,
+        mirror: Arc<str>,
+        topics: Vec<(Arc<str>, Option<Addition>)>,
+        options: StopOptions,
+        command: Option<Command>,
+        facts: StopFacts
+    ) -> Vec<Result<(), Refusal>> {
+        draft.stop_noted_topics(mirror, &topics, options, command.as_ref(), &facts)
+    }
+
+    /// See `Draft::abandon_source`.
+    #[doc(hidden)]
+    fn abandon_source(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in &topics {
+            draft.abandon_source(mirror, topic);
+        }
+    }
+
+    /// See `Draft::record_stop_result`.
+    #[doc(hidden)]
+    fn record_stop_results(
+        draft,
+        mirror: &Arc<str>,
+        results: BTreeMap<Arc<str>, StopResult>
+    ) -> () {
+        for (topic, result) in results {
+            draft.record_stop_result(mirror, &topic, result);
+        }
+    }
+
     /// See `Draft::stop_topics`.
     #[doc(hidden)]
     fn stop_topics(
@@ -266,6 +301,12 @@ decisions! {
     #[doc(hidden)]
     fn note_here(draft, mirror: &Arc<str>, kind: NoteKind, topic: Arc<str>) -> Option<Note> {
         draft.note(&kind.of(mirror, &topic)).cloned()
+    }
+
+    /// Records the patterns by which the mirror selects its topics.
+    #[doc(hidden)]
+    fn note_selection(draft, mirror: &Arc<str>, selection: SelectionNote) -> () {
+        draft.note_selection(mirror, selection);
     }
 
     /// See `Draft::note_beginning`.

@@ -49,6 +49,7 @@ mod pairing;
 mod partitions;
 mod selector;
 mod sharing;
+mod stops;
 mod switches;
 mod tail;
 mod topic;
@@ -98,6 +99,8 @@ pub use self::pairing::Pairing;
 use self::pairing::Pairings;
 pub use self::selector::TopicSelector;
 pub use self::sharing::{MirrorWork, Sharing};
+#[doc(hidden)]
+pub use self::stops::SourceWait;
 use self::tail::{PANIC_PAUSE, Tail};
 use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use truemirror_config::{Config, Mirror};
+use truemirror_config::{Config, Mirror, TopicFilter};
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
-use truemirror_domain::failback::planner::{Plan, plan};
+use truemirror_domain::failback::planner::{Plan, WaitCause, plan};
 use truemirror_domain::failback::snapshot::{
     Direction, HeldConfigs, Link, Site, Snapshot, TopicFacts,
 };
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
-use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
@@ -326,6 +326,80 @@ impl Pairing {
         self.upstream.model()
     }
 
+    /// Why the mirror does not copy these topics, and the remedy.
+    pub fn reason(&self, cause: WaitCause, topics: &[Arc<str>]) -> String {
+        self.names
+            .reason(cause, |mirror| self.start_step(mirror, topics))
+    }
+
+    /// Says how to start these topics at one of the two mirrors, or what makes it refuse them.
+    pub fn start_step(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
+        const THEN: &str = "and take the next command from truemirror status";
+
+        let link = self.link();
+        let cannot_read_its_source = if *mirror == self.names.mirror {
+            link == Link::Unreadable
+        } else {
+            link == Link::OtherCluster
+        };
+        if cannot_read_its_source {
+            return format!("let mirror {mirror} read the state topic of its source, {THEN}");
+        }
+
+        let Names {
+            mirror: own, pair, ..
+        } = &self.names;
+        let opposite = if mirror == own { pair } else { own };
+        let is_in_turn = |name: &Arc<str>| {
+            let record = self
+                .states_of(opposite)
+                .and_then(|states| states.topic(opposite, name));
+            record.is_some_and(|record| record.is_unfinished() || record.claim.is_some())
+        };
+        if topics.iter().any(is_in_turn) {
+            return format!("wait until mirror {opposite} has ended its turn, {THEN}");
+        }
+
+        let filter = self.recorded_filter(mirror);
+        let is_refused = |name: &&Arc<str>| filter.as_ref().is_some_and(|only| !only.matches(name));
+        let refused: Vec<_> = topics.iter().filter(is_refused).cloned().collect();
+        if !refused.is_empty() {
+            let refused = refused.join(", ");
+            return format!("add {refused} to mirror.topics of mirror {mirror}, {THEN}");
+        }
+
+        let topics = topics.join(",");
+        format!("run truemirror start --mirror {mirror} --topics {topics}")
+    }
+
+    /// The state topic with the records of one of the two mirrors, if they count.
+    fn states_of(&self, mirror: &Arc<str>) -> Option<&ReadModel> {
+        if *mirror == self.names.mirror {
+            Some(&self.here)
+        } else {
+            self.there(self.link())
+        }
+    }
+
+    /// The topics that one of the two mirrors has last recorded as selected. Older versions record
+    /// none.
+    pub fn recorded_filter(&self, mirror: &Arc<str>) -> Option<TopicFilter> {
+        let states = self.states_of(mirror)?;
+        let Note::Selection(selection) = states.note(&NoteKind::Selection.of_mirror(mirror))?
+        else {
+            return None;
+        };
+
+        let mut filter = TopicFilter::default();
+        for pattern in &selection.include {
+            filter.include.push(pattern).ok()?;
+        }
+        for pattern in &selection.exclude {
+            filter.exclude.push(pattern).ok()?;
+        }
+        Some(filter)
+    }
+
     pub fn selects(&self, topic: &str) -> bool {
         self.selector.selects_name(topic)
     }
@@ -363,7 +437,9 @@ impl Pairing {
     }
 
     pub fn status(&self) -> PairStatus {
-        self.names.status(&self.plan())
+        self.names.status(&self.plan(), |mirror, topics| {
+            self.start_step(mirror, topics)
+        })
     }
 
     /// The topics of the destination now; `None` if it does not say.

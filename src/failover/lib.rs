@@ -1,10 +1,12 @@
-//! The work around a failover and the way back: forecasts, the switch, its write fence, leader
-//! epochs and the watch for forgotten producers. Must not stop a partition: its owner does.
+//! The work around a failover and the way back: forecasts and results of stops, the switch, its
+//! write fence, leader epochs and the watch for forgotten producers. Must not stop a partition: its
+//! owner does.
 
 pub mod epochs;
 pub mod forecast;
 pub mod listing;
 pub mod removals;
 pub mod source_watch;
+pub mod stop_results;
 pub mod switch;
 pub mod write_fence;

@@ -107,5 +107,9 @@ impl Service for MirrorService {
         delete_cluster_mirror: rpc::DeleteClusterMirrorRequest => rpc::DeleteClusterMirrorResponse;
         recover_mirror_topics: rpc::RecoverMirrorTopicsRequest => rpc::RecoverMirrorTopicsResponse;
         describe_readiness: rpc::DescribeReadinessRequest => rpc::DescribeReadinessResponse;
+        begin_switch: rpc::BeginSwitchRequest => rpc::BeginSwitchResponse;
+        abandon_source: rpc::AbandonSourceRequest => rpc::AbandonSourceResponse;
+        describe_stops: rpc::DescribeStopsRequest => rpc::DescribeStopsResponse;
+        describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
     }
 }

@@ -19,6 +19,7 @@ use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
+use truemirror_mirror::observer::ObserverRequests;
 use truemirror_sync::access::read_only::ReadOnly;
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::context::MirrorContext;
@@ -98,6 +99,7 @@ pub async fn run_mirror(parts: MirrorParts) {
         topics: parts.topics,
         hold: parts.hold,
         status: parts.status,
+        observer_requests: ObserverRequests::default(),
         metrics: parts.metrics,
         wall_clock_ms: parts.wall_clock_ms,
         states: parts.states,

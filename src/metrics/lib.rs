@@ -381,6 +381,27 @@ table::table! {
         labels: &["mirror", "source", "destination", "severity", "code"],
     }
 
+    #[doc(hidden)]
+    pub loss_min_records: GaugeVec {
+        name: "truemirror_loss_min_records",
+        help: "Lower bound of the records that a failover would lose, as status shows it.",
+        labels: &["mirror", "source", "destination"],
+    }
+
+    #[doc(hidden)]
+    pub loss_max_records: GaugeVec {
+        name: "truemirror_loss_max_records",
+        help: "Upper bound of the records that a failover would lose; +Inf if it is unknown.",
+        labels: &["mirror", "source", "destination"],
+    }
+
+    #[doc(hidden)]
+    pub loss_max_seconds: GaugeVec {
+        name: "truemirror_loss_max_seconds",
+        help: "Upper bound of the time whose records a failover would lose; +Inf if it is unknown.",
+        labels: &["mirror", "source", "destination"],
+    }
+
     pub state_keys: IntGauge {
         name: "truemirror_state_keys",
         help: "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.",

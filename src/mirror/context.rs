@@ -20,6 +20,7 @@ use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
 use truemirror_takeover::Takeover;
 
+use super::observer::ObserverRequests;
 use super::ownership::{Members, Ownership};
 use super::share_groups::SharedTopics;
 use super::timed_cluster::TimedCluster;
@@ -47,6 +48,8 @@ pub struct MirrorParts {
     pub hold: mpsc::Sender<Arc<str>>,
     /// Takes the status of the partitions.
     pub status: watch::Sender<Arc<MirrorStatus>>,
+    /// Asks for the observations of the partitions.
+    pub observer_requests: ObserverRequests,
     /// Metrics of the process.
     pub metrics: Metrics,
     /// The wall clock, in milliseconds since 1970.

@@ -21,6 +21,7 @@ use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
 
 use crate::MirrorParts;
+use crate::observer::ObserverRequests;
 
 pub(crate) const CONFIG: &str = r#"
 [destination]
@@ -90,6 +91,7 @@ pub fn parts(
         topics: sets,
         hold,
         status: watch::Sender::default(),
+        observer_requests: ObserverRequests::default(),
         metrics,
         wall_clock_ms: || 1_700_000_000_000,
         states,

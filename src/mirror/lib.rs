@@ -28,6 +28,7 @@ mod fetch;
 mod gaps;
 mod keys;
 mod memory;
+pub mod observer;
 mod offsets;
 mod ownership;
 mod partition;
@@ -211,6 +212,10 @@ impl Mirror {
                     self.state_reader.schedule(&mut self.effects);
                 }
                 () = &mut timer => self.fire_timers(),
+                Some(reply) = self.cx.parts.observer_requests.next() => {
+                    // The asking task may have given up.
+                    reply.send(status::observations(&mut self.partitions)).ok();
+                }
             }
         }
 
@@ -380,6 +385,7 @@ impl Mirror {
             }
             PartitionAction::Advance => match partition.state() {
                 State::Stopping { .. } => {
+                    stop::end_abandoned_wait(partition, cx, effects);
                     gaps::advance_stop(partition, cx, effects);
                     let is_in_backlog = self.fetchers.is_in_backlog(partition);
                     let inputs = stop::inputs(partition, is_in_backlog, cx);

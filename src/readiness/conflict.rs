@@ -10,7 +10,7 @@ use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::clusters::{ClusterFacts, TopicEnds};
 use crate::view::MirrorView;
-use crate::words::{in_command, in_words};
+use crate::words::{for_command, in_words};
 use crate::{Finding, Severity};
 
 /// The end of the year 9999. RFC 3339 has no later time.
@@ -50,7 +50,18 @@ impl MirrorView<'_> {
             in_words(&topics),
             sites.join(". ")
         );
-        let remedy = pairing.names.choice(&in_command(&topics));
+        let mut clusters = [self.source, self.destination].into_iter();
+        let remedy = match clusters.find(|cluster| cluster.listing.is_none()) {
+            // A start is refused until both clusters answer.
+            Some(silent) => format!(
+                "move all clients to one cluster. When {} answers again, truemirror status names \
+                 the command that keeps this cluster",
+                silent.name
+            ),
+            None => pairing
+                .names
+                .choice(|mirror| pairing.start_step(mirror, for_command(&topics))),
+        };
         Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
     }
 

@@ -8,14 +8,19 @@
 mod causes;
 mod clusters;
 mod conflict;
+mod failover_loss;
+mod first_copy;
 mod foreign_writes;
 mod hidden_topics;
-mod lag;
 mod late_start;
+pub mod loss;
 mod mirror;
+mod newest_states;
 mod probes;
 mod processes;
 mod rights;
+mod selected;
+mod shortfall;
 mod tasks;
 mod topics;
 mod verdict;
@@ -28,17 +33,22 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
-use truemirror_coordinator::{Pairing, ReadModel, TopicSelector, Upstream};
+use truemirror_coordinator::{Handle, Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use self::clusters::ClusterFacts;
+use self::mirror::Inspection;
+use self::newest_states::add_unread_states;
 pub use self::processes::{blocked_command, blocked_stop};
-pub use self::verdict::{ClusterState, Finding, Process, Report, Severity, Verdict};
+pub use self::selected::SwitchVerdict;
+pub use self::verdict::{ClusterState, Finding, LossReport, Process, Report, Severity, Verdict};
 use self::view::MirrorView;
 
 /// How much an inspection asks the clusters. Each depth includes the earlier ones.
@@ -50,7 +60,7 @@ pub enum Depth {
     Contact,
     /// Obstacles and tasks.
     Findings,
-    /// The ends of all logs, for the lag.
+    /// The ends of all logs, for the loss of a failover.
     Lag,
 }
 
@@ -90,6 +100,8 @@ pub struct Inspector {
     cluster_names: BySide<String>,
     clusters: BySide<Cluster>,
     states: ReadModel,
+    /// The same state topic, if a process follows it.
+    process_states: Option<Handle>,
     selector: TopicSelector,
     pairing: Option<Arc<Pairing>>,
 }
@@ -121,15 +133,34 @@ impl Inspector {
             cluster_names: config.cluster_names(mirror),
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
+            process_states: None,
             pairing,
         }
     }
 
+    /// The inspector of a running process, whose view of the state topics can be outdated.
+    #[must_use]
+    pub fn in_process(self, states: &Handle) -> Self {
+        Self {
+            process_states: Some(states.clone()),
+            ..self
+        }
+    }
+
     /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at
-    /// most `time_limit`.
+    /// most `time_limit`. Without the `observations` of the owners, a loss has no time.
     #[truemirror_host::boxed]
-    pub async fn inspect(&self, depth: Depth, time_limit: Duration) -> Vec<Verdict> {
+    pub async fn inspect(
+        &self,
+        depth: Depth,
+        time_limit: Duration,
+        observations: &Observations,
+    ) -> Vec<Verdict> {
         let facts = self.read_clusters(depth, time_limit).await;
+        let mut unread = Vec::new();
+        if depth >= Depth::Findings {
+            unread = self.read_newest_states(&facts).await;
+        }
 
         let pairing = self.pairing.as_deref();
         let reversed = pairing.map(Pairing::reversed);
@@ -162,13 +193,14 @@ impl Inspector {
             pair_states: reversed.as_ref().map(Pairing::states),
             pairing,
             plan,
+            observations,
             source: &facts.source,
             destination: &facts.destination,
             active_at_source: &topics_at(Direction::Source),
             active_at_destination: &topics_at(Direction::Destination),
             conflicts: &topics_at(Direction::Conflict),
         };
-        let mut verdicts = vec![local.verdict(depth).await];
+        let mut inspections = vec![local.inspect(depth).await];
 
         if let Some(reversed) = &reversed {
             let pair = MirrorView {
@@ -178,15 +210,16 @@ impl Inspector {
                 pair_states: Some(local.states),
                 pairing: Some(reversed),
                 plan: plans.as_ref().map(|plans| &plans.pair),
+                observations: &Observations::new(),
                 source: local.destination,
                 destination: local.source,
                 active_at_source: local.active_at_destination,
                 active_at_destination: local.active_at_source,
                 ..local
             };
-            verdicts.push(pair.verdict(depth).await);
+            inspections.push(pair.inspect(depth).await);
         }
-        verdicts
+        conclude(inspections, &unread)
     }
 
     async fn read_clusters(&self, depth: Depth, time_limit: Duration) -> BySide<ClusterFacts<'_>> {
@@ -227,6 +260,30 @@ impl Inspector {
                 DesiredState::Mirroring | DesiredState::Paused => Some(Direction::Source),
             })
     }
+}
+
+/// Completes the verdicts on the mirrors of a pair. A doubt about the direction of a topic concerns
+/// the loss of both, although only one verdict has its finding.
+fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
+    let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
+    let doubt = if !unread.is_empty() {
+        Loss::unknown(Unknown::StatesUnread)
+    } else if findings.any(Finding::leaves_topics_out) {
+        Loss::unknown(Unknown::TopicsLeftOut)
+    } else {
+        Loss::NONE
+    };
+
+    let mut verdicts = Vec::new();
+    for Inspection { mut verdict, loss } in inspections {
+        if let Some(loss) = loss {
+            verdict.set_loss([loss, doubt].into_iter().sum());
+        }
+        add_unread_states(&mut verdict, unread);
+        verdict.findings.sort_by_key(|finding| finding.severity);
+        verdicts.push(verdict);
+    }
+    verdicts
 }
 
 async fn plan_both(

@@ -1,5 +1,5 @@
 //! Puts the verdict on one mirror together, with the findings about its clusters, its pair and its
-//! lag.
+//! first copies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::{Direction, Link};
+use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::another_source;
 
 use crate::Severity::{Note, Obstacle, Task, Wait};
 use crate::clusters::{ClusterFacts, TopicEnds};
-use crate::lag::CopyProgress;
+use crate::first_copy::CopyProgress;
 use crate::view::MirrorView;
 use crate::words::in_words;
 use crate::{ClusterState, Depth, Finding, Verdict};
@@ -22,9 +22,16 @@ use crate::{ClusterState, Depth, Finding, Verdict};
 const ACCEPT_NEW_CLUSTER: &str =
     "if the cluster was built anew, fail its topics over first, and then set its cluster_id";
 
+/// A verdict before the doubts that concern both mirrors of a pair.
+pub(crate) struct Inspection {
+    pub(crate) verdict: Verdict,
+    /// `None` unless the depth asks for it.
+    pub(crate) loss: Option<Loss>,
+}
+
 impl MirrorView<'_> {
     #[truemirror_host::boxed]
-    pub(crate) async fn verdict(&self, depth: Depth) -> Verdict {
+    pub(crate) async fn inspect(&self, depth: Depth) -> Inspection {
         let state = |cluster: &ClusterFacts<'_>, active: &BTreeSet<Arc<str>>| ClusterState {
             name: cluster.name.to_owned(),
             answers: cluster.answer.as_ref().map(Result::is_ok),
@@ -41,7 +48,10 @@ impl MirrorView<'_> {
             ..Verdict::default()
         };
         if depth < Depth::Findings {
-            return verdict;
+            return Inspection {
+                verdict,
+                loss: None,
+            };
         }
 
         let mut findings = self.cluster_findings(&verdict);
@@ -50,23 +60,24 @@ impl MirrorView<'_> {
         findings.extend(self.process_findings());
         findings.extend(self.conflict_finding().await);
 
-        // The records of a silent destination would be old.
-        let knows_destination = self.destination.listing.is_some();
-        if let Some(finding) = self.changed_prefix() {
+        let loss = if let Some(finding) = self.changed_prefix() {
             findings.push(finding);
-        } else if knows_destination && self.other_source().is_none() {
-            let (topic_findings, moving) = self.topic_findings().await;
-            findings.extend(topic_findings);
-            findings.extend(self.compare_ends(&moving, depth, &mut verdict).await);
-            findings.extend(self.rights_findings(&moving).await);
-            findings.extend(self.task_findings().await);
-            findings.extend(self.late_start_finding(&moving).await);
-            verdict.topics = moving.iter().map(ToString::to_string).collect();
-        }
+            Some(Loss::unknown(Unknown::OtherSource))
+        } else if self.other_source().is_some() {
+            Some(Loss::unknown(Unknown::OtherSource))
+        } else if self.destination.listing.is_none() {
+            // The records of a silent destination would be old.
+            Some(Loss::unknown(Unknown::DestinationSilent))
+        } else {
+            self.inspect_topics(depth, &mut verdict, &mut findings)
+                .await
+        };
 
-        findings.sort_by_key(|finding| finding.severity);
         verdict.findings = findings;
-        verdict
+        Inspection {
+            verdict,
+            loss: if depth == Depth::Lag { loss } else { None },
+        }
     }
 
     fn changed_prefix(&self) -> Option<Finding> {
@@ -193,37 +204,46 @@ impl MirrorView<'_> {
         Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
     }
 
-    /// Sets the lag, and finds the copies that have foreign records, or lack records from before
-    /// their start.
-    async fn compare_ends(
+    /// Adds the topics and their findings. Returns their loss, if the `depth` asks for it.
+    async fn inspect_topics(
         &self,
-        moving: &BTreeSet<Arc<str>>,
         depth: Depth,
         verdict: &mut Verdict,
-    ) -> Vec<Finding> {
+        findings: &mut Vec<Finding>,
+    ) -> Option<Loss> {
+        let (topic_findings, moving) = self.topic_findings().await;
+        findings.extend(topic_findings);
+        verdict.topics = moving.iter().map(ToString::to_string).collect();
+
         let first_ends = self.states.first_ends(self.mirror);
         let needs_ends = |name: &&Arc<str>| depth == Depth::Lag || first_ends.contains_key(*name);
         let topics: Vec<_> = moving.iter().filter(needs_ends).cloned().collect();
-
-        // The copies are read first, so that mirroring never puts one ahead of its source.
-        let destination = self.destination.high_watermarks(&topics).await;
-        let source = self.source.high_watermarks(&topics).await;
+        let logs = self.read_logs(&topics).await;
         let progress = CopyProgress {
-            ends: BySide {
-                source,
-                destination,
-            },
+            ends: self.high_watermarks(&topics, &logs),
             active_at_source: self.active_at_source,
         };
 
-        if depth == Depth::Lag && self.source.listing.is_some() {
-            verdict.lag = progress.lag(&topics);
-            verdict.copied = Some(progress.copied());
+        findings.extend(self.foreign_write_findings(&progress.ends).await);
+        findings.extend(first_copy_finding(&progress, first_ends));
+        findings.extend(self.rights_findings(&moving).await);
+        findings.extend(self.task_findings().await);
+        findings.extend(self.late_start_finding(&moving).await);
+
+        let selected_only_there = self.selected_only_there(&moving);
+        let left_out = selected_only_there
+            .is_some()
+            .then(|| Loss::unknown(Unknown::TopicsLeftOut));
+        findings.extend(selected_only_there);
+        if depth < Depth::Lag {
+            return None;
         }
 
-        let mut findings = self.foreign_write_findings(&progress.ends).await;
-        findings.extend(first_copy_finding(&progress, first_ends));
-        findings
+        if self.source.listing.is_some() {
+            verdict.copied = Some(progress.copied());
+        }
+        let loss = self.loss(&moving, &logs).await;
+        Some(left_out.into_iter().chain([loss]).sum())
     }
 }
 

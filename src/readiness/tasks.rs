@@ -14,7 +14,7 @@ use truemirror_domain::topics::write_fence::KEEP_FENCE;
 
 use crate::Finding;
 use crate::Severity::Task;
-use crate::lag::sum_of_ends;
+use crate::first_copy::sum_of_ends;
 use crate::view::MirrorView;
 use crate::words::in_words;
 
@@ -27,8 +27,13 @@ impl MirrorView<'_> {
             .states
             .noted_topics(NoteKind::Acknowledged, self.mirror);
 
+        let incomplete = self.incomplete_copies(&records, &acknowledged);
+        let incomplete_topics = incomplete.as_ref().map(|finding| finding.topics.as_slice());
+
         let mut findings = Vec::new();
-        findings.extend(self.incomplete_copies(&records, &acknowledged));
+        findings.extend(self.running_stop());
+        findings.extend(self.shortfall(incomplete_topics.unwrap_or_default()));
+        findings.extend(incomplete);
         findings.extend(self.writes_after_stop(&records));
         findings.extend(self.missing_records());
         findings.extend(self.removed_fences());

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::planner::{Plan, WaitCause};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
@@ -15,10 +16,10 @@ use truemirror_kafka::cluster::tools::quoted;
 use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::Finding;
-use crate::Severity::{Obstacle, Task, Wait};
+use crate::Severity::{Note, Obstacle, Task, Wait};
 use crate::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
 use crate::view::MirrorView;
-use crate::words::{in_command, in_words};
+use crate::words::{for_command, in_command, in_words};
 
 /// The reasons of a FAILED partition that truemirror repairs.
 const REPAIRS: [Code; 4] = [
@@ -117,6 +118,35 @@ impl MirrorView<'_> {
                 PlannedRole::Unchanged => {}
             }
         }
+    }
+
+    /// The note about the topics of the other site's mirror that this site does not select, and
+    /// whose direction no record names. Only that site knows if they would move.
+    pub(crate) fn selected_only_there(&self, moving: &TopicNames) -> Option<Finding> {
+        if self.is_local {
+            return None;
+        }
+        let filter = self.pairing?.recorded_filter(self.mirror)?;
+        let selected = TopicSelector::new(self.mirror, &filter);
+        let selected = selected.selected(self.source.listing.as_ref()?);
+
+        let mut topics: Vec<_> = selected.iter().map(|(name, _)| Arc::clone(name)).collect();
+        topics.retain(|name| {
+            !self.inspector.selector.selects_name(name)
+                && !moving.contains(name)
+                && !self.active_at_destination.contains(name)
+        });
+        if topics.is_empty() {
+            return None;
+        }
+
+        let text = format!(
+            "only mirror {} selects {}, so this site does not check them",
+            self.mirror,
+            in_words(&topics)
+        );
+        let remedy = format!("run truemirror status beside {}", self.destination.name);
+        Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
     }
 
     /// The selected topics of the source that no mirror has a record of.
@@ -248,9 +278,9 @@ impl MirrorView<'_> {
             UnreadyCause::Failed(code) => self.failure_finding(code.as_deref(), detail, topics),
             UnreadyCause::Undecided => {
                 let text = format!("neither mirror copies {words}");
-                let names = self.pairing.map(|pairing| &pairing.names);
-                let remedy =
-                    names.map(|names| names.reason(WaitCause::Undecided, &in_command(topics)));
+                let remedy = self
+                    .pairing
+                    .map(|pairing| pairing.reason(WaitCause::Undecided, for_command(topics)));
                 Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
             }
             UnreadyCause::SourceGone => {
@@ -325,10 +355,13 @@ impl MirrorView<'_> {
 
     /// The task for topics that only the source has, although it is not known to be active.
     fn start_or_delete(&self, text: String, topics: &[Arc<str>]) -> Finding {
+        let start = match self.pairing {
+            Some(pairing) => pairing.start_step(self.mirror, for_command(topics)),
+            None => format!("run {}", self.command("start", topics)),
+        };
         let remedy = format!(
-            "if clients use {}, run {}, else {}",
+            "if clients use {}, {start}, else {}",
             self.source.name,
-            self.command("start", topics),
             delete_command(self.source.cluster, topics)
         );
         Finding::new(Task, Code::Undecided, text, remedy)

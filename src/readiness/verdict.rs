@@ -2,6 +2,7 @@
 //! `/api/v1/readiness`.
 
 use serde::{Deserialize, Serialize};
+use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_kafka::cluster::tools::Grantee;
 
@@ -73,6 +74,29 @@ impl Finding {
     pub fn is(&self, code: Code) -> bool {
         self.code == code.name()
     }
+
+    /// True if the source has topics that no failover moves, and whose records nobody counts.
+    pub fn leaves_topics_out(&self) -> bool {
+        const CODES: [Code; 4] = [
+            Code::Undecided,
+            Code::Conflict,
+            Code::TopicHidden,
+            Code::TopicEnded,
+        ];
+
+        self.severity <= Severity::Wait && CODES.into_iter().any(|code| self.is(code))
+    }
+
+    /// True if the count of the copied topics can be below the loss.
+    pub fn leaves_loss_unknown(&self) -> bool {
+        const CODES: [Code; 3] = [
+            Code::StatesUnread,
+            Code::OtherSourceCluster,
+            Code::PrefixChanged,
+        ];
+
+        self.leaves_topics_out() || CODES.into_iter().any(|code| self.is(code))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +119,33 @@ pub struct Process {
     pub listener: String,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A [`Loss`] in JSON. A bound that is unknown is null.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LossReport {
+    pub least_records: i64,
+    pub most_records: Option<i64>,
+    /// The source got all missing records within this time.
+    pub most_seconds: Option<f64>,
+    /// Why `most_records` is unknown.
+    pub unknown: Option<String>,
+    /// All of this as a phrase.
+    pub text: String,
+}
+
+impl From<Loss> for LossReport {
+    fn from(loss: Loss) -> Self {
+        Self {
+            least_records: loss.records().least,
+            most_records: loss.records().most,
+            most_seconds: loss.time().map(|time| time.as_secs_f64()),
+            unknown: loss.why_unknown().map(|reason| reason.to_string()),
+            text: loss.to_string(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verdict {
     pub mirror: String,
@@ -106,8 +156,11 @@ pub struct Verdict {
     pub destination: ClusterState,
     /// The topics that a switch of all topics must move.
     pub topics: Vec<String>,
-    /// The offsets that only the source has. A failover now would lose at most so many records.
+    /// The upper bound of the records of `loss`.
     pub lag: Option<i64>,
+    /// The loss of a failover if the source died now. `None` if it was not asked for, or if the
+    /// process has an older version.
+    pub loss: Option<LossReport>,
     /// The sum of the ends of all copies. Its growth is the rate.
     pub copied: Option<i64>,
     /// The processes that have the mirror; `None` if they are unknown.
@@ -116,6 +169,21 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    pub(crate) fn set_loss(&mut self, loss: Loss) {
+        self.lag = loss.records().most;
+        self.loss = Some(loss.into());
+    }
+
+    /// Turns a verdict that was made without the state topic into an obstacle.
+    pub fn set_states_unread(&mut self, text: String, remedy: &str) {
+        let obstacle = Finding::new(Severity::Obstacle, Code::StatesUnread, text, remedy);
+        self.findings.insert(0, obstacle);
+
+        if self.loss.is_some() {
+            self.set_loss(Loss::unknown(Unknown::StatesUnread));
+        }
+    }
+
     /// True if a switch would work now.
     pub fn is_ready(&self) -> bool {
         self.findings
@@ -148,7 +216,7 @@ impl Verdict {
 }
 
 /// The verdicts of one process.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     pub mirrors: Vec<Verdict>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failover::observation::Observations;
 
 use crate::Inspector;
 use crate::clusters::ClusterFacts;
@@ -25,6 +26,8 @@ pub(crate) struct MirrorView<'v> {
     pub(crate) pairing: Option<&'v Pairing>,
     /// The plan of a mirror that has a pair.
     pub(crate) plan: Option<&'v Plan>,
+    /// Empty for the mirror at the other site, whose processes are not asked.
+    pub(crate) observations: &'v Observations,
     pub(crate) source: &'v ClusterFacts<'v>,
     pub(crate) destination: &'v ClusterFacts<'v>,
     /// The topics that clients use at the source.

@@ -15,7 +15,12 @@ pub(crate) fn in_words(topics: &[Arc<str>]) -> String {
     format!("{noun} {}", abridged(topics, TOPICS_IN_SENTENCE))
 }
 
+/// The first topics, as many as one command names.
+pub(crate) fn for_command(topics: &[Arc<str>]) -> &[Arc<str>] {
+    topics.get(..TOPICS_IN_COMMAND).unwrap_or(topics)
+}
+
 /// The value of `--topics`.
 pub(crate) fn in_command(topics: &[Arc<str>]) -> String {
-    topics.get(..TOPICS_IN_COMMAND).unwrap_or(topics).join(",")
+    for_command(topics).join(",")
 }

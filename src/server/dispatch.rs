@@ -132,6 +132,8 @@ fn is_operator_call(api_key: i16) -> bool {
         ResumeMirrorTopicsRequest::API_KEY,
         DeleteClusterMirrorRequest::API_KEY,
         RecoverMirrorTopicsRequest::API_KEY,
+        BeginSwitchRequest::API_KEY,
+        AbandonSourceRequest::API_KEY,
     ]
     .contains(&api_key)
 }
@@ -293,7 +295,9 @@ mod tests {
         let keys: Vec<i16> = offered.iter().map(|range| range.api_key).collect();
         assert_eq!(
             keys,
-            [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000]
+            [
+                18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000, 10001, 10002, 10003, 10004
+            ]
         );
         for range in offered {
             let wanted = if range.api_key == 18 { 4 } else { 0 };

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
-use truemirror_domain::failover::forecast::{Forecast, Loss, Repeat, UncommittedTransaction};
+use truemirror_domain::failover::forecast::{Forecast, Repeat, UncommittedTransaction, Uncopied};
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::mirror_rpc::{
     ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,
@@ -64,7 +64,7 @@ fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecas
     }
 }
 
-fn describe_loss(at_ms: i64, name: TopicPartition, loss: Loss) -> ForecastPartition {
+fn describe_loss(at_ms: i64, name: TopicPartition, loss: Uncopied) -> ForecastPartition {
     let transaction = |open: UncommittedTransaction| ForecastTransaction {
         producer_id: open.producer_id,
         start_offset: open.start_offset,

@@ -10,17 +10,18 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
+    AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, DescribeReadinessRequest, DescribeReadinessResponse,
-    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorResponse,
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
+    DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeStopsRequest,
+    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror,
+    MirrorResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
     ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
     RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
     StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
     WriteMirrorStatesTopicResult,
 };
-use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::call_error::{CallError, topic_response};
 use super::describe::desired_state_of_mirror;
@@ -61,28 +62,28 @@ impl Service for MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        // The error is retriable, so the command waits until the work has moved.
-        if !request.dry_run
-            && let Some(sources) = &self.sources
-            && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
-        {
-            return CallError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, obstacle).into_response();
-        }
+        self.stop_or_switch(request).await
+    }
 
-        if let Some(response) = self.forward(&request).await {
-            return response;
-        }
+    async fn begin_switch(&self, request: BeginSwitchRequest) -> BeginSwitchResponse {
+        let response = Box::pin(self.guarded_switch(request)).await;
+        response.unwrap_or_else(CallError::into_response)
+    }
 
-        let is_switch = request.switch != SwitchOptionsFields::default();
-        if !is_switch {
-            return topic_response(self.stop(request).await);
-        }
-        match self.switch(request).await {
-            Ok(switch) => StopMirrorTopicsResponse {
-                switch,
-                ..StopMirrorTopicsResponse::default()
-            },
-            Err(error) => error.into_response(),
+    async fn abandon_source(&self, request: AbandonSourceRequest) -> AbandonSourceResponse {
+        let response = self.abandon(request).await;
+        response.unwrap_or_else(CallError::into_response)
+    }
+
+    async fn describe_stops(&self, request: DescribeStopsRequest) -> DescribeStopsResponse {
+        let response = self.stops(&request.mirror_name);
+        response.unwrap_or_else(CallError::into_response)
+    }
+
+    async fn describe_copies(&self, request: DescribeCopiesRequest) -> DescribeCopiesResponse {
+        match &self.sources {
+            Some(sources) => sources.describe_copies(request).await,
+            None => DescribeCopiesResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
         }
     }
 

@@ -12,6 +12,7 @@ mod connection_error;
 mod delete;
 mod describe;
 mod dispatch;
+mod failovers;
 mod forecast;
 mod forwarding;
 mod frames;

@@ -10,8 +10,10 @@ use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
+use truemirror_readiness::Report;
 use truemirror_wire::mirror_rpc::{
-    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
+    MirrorMember, MirrorRemovals, RemovalQuery,
 };
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -21,6 +23,15 @@ use super::forecast::Forecasts;
 pub trait Sources: Send + Sync {
     /// The verdicts on readiness, as JSON.
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
+
+    /// The verdicts for a switch of this mirror.
+    fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
+
+    /// The observations of the owners of a mirror's partitions.
+    fn describe_copies(
+        &self,
+        request: DescribeCopiesRequest,
+    ) -> BoxFuture<'static, DescribeCopiesResponse>;
 
     /// Why a stop of the mirror could not end now.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;

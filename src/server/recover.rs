@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use truemirror_domain::topics::rescue::is_rescue_topic;
+use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest, TopicRemark,
 };
@@ -17,6 +20,8 @@ use truemirror_wire::reason_text;
 
 use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl MirrorService {
     pub(super) async fn recover(
@@ -26,6 +31,20 @@ impl MirrorService {
         let mirror = request.mirror_name;
         self.check_mirror_exists(&mirror)?;
         let model = self.states.model();
+
+        // The note about a stop can be the only record of its topic.
+        let mut names = request.topics.iter().map(|topic| &topic.topic_name);
+        let is_unseen = |name| model.topic(&mirror, name).is_none() && !is_rescue_topic(name);
+        if names.any(is_unseen)
+            && !self.states.coordinates(&mirror)
+            && !self.states.read_to_end(READ_TIMEOUT).await
+        {
+            let message = "this process cannot read the newest records of the state topic";
+            return Err(CallError::new(
+                ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                message,
+            ));
+        }
 
         let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
             .partitions_of(&mirror)
@@ -37,7 +56,7 @@ impl MirrorService {
         for topic in request.topics {
             let name = topic.topic_name;
             let is_known = model.topic(&mirror, &name).is_some()
-                || is_rescue_topic(&name)
+                || self.task_of(&mirror, &name).is_some()
                 || failed.iter().any(|(key, _)| key.partition.topic == name);
             let outcome = if is_known {
                 Ok(())
@@ -56,6 +75,7 @@ impl MirrorService {
                 remarks.insert(Arc::clone(topic), remark);
             }
         }
+        let with_task: BTreeSet<_> = remarks.keys().cloned().collect();
         for (key, _) in &failed {
             remarks.remove(&key.partition.topic);
         }
@@ -71,9 +91,7 @@ impl MirrorService {
             // newer than that of the coordinator.
             let mut to_acknowledge: Vec<Arc<str>> = outcomes.keys().cloned().collect();
             to_acknowledge.retain(|topic| {
-                request.forwarded
-                    || self.task_of(&mirror, topic).is_some()
-                    || given_up.contains(topic)
+                request.forwarded || with_task.contains(topic) || given_up.contains(topic)
             });
             let acknowledged = self
                 .acknowledge(&mirror, &to_acknowledge, given_up, request.forwarded)
@@ -102,7 +120,8 @@ impl MirrorService {
     }
 
     /// What an operator must still acknowledge about the topic: writes to the source after the
-    /// stop, a rescue topic, a write fence that somebody has removed, or an incomplete copy.
+    /// stop, a rescue topic, a write fence that somebody has removed, an incomplete copy, or the
+    /// shortfall of a stop.
     fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
@@ -118,7 +137,13 @@ impl MirrorService {
         let is_fence_removed = model
             .note(&NoteKind::FenceRemoved.of(mirror, topic))
             .is_some();
-        (is_rescue_topic(topic) || is_fence_removed || is_incomplete)
+        let stop = model.note(&NoteKind::Stop.of(mirror, topic));
+        let falls_short = stop
+            .as_ref()
+            .and_then(Note::stop)
+            .is_some_and(StopNote::falls_short);
+
+        (is_rescue_topic(topic) || is_fence_removed || is_incomplete || falls_short)
             .then_some(TopicRemark::AcknowledgesTask)
     }
 

@@ -3,9 +3,11 @@
 
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
+    AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, DescribeReadinessRequest, DescribeReadinessResponse,
-    ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
+    DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeStopsRequest,
+    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
     PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
     ReadMirrorStatesResponse, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
     ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
@@ -15,7 +17,10 @@ use truemirror_wire::mirror_rpc::{
 
 /// Declares the trait, and the list of all calls, in one place.
 macro_rules! services {
-    ($( $(#[$meta:meta])* $method:ident: $request:ident => $response:ident; )+) => {
+    (
+        required { $( $(#[$meta:meta])* $method:ident: $request:ident => $response:ident; )+ }
+        optional { $( $optional:ident: $optional_request:ident => $optional_response:ident; )+ }
+    ) => {
         /// Handles mirror calls. A request is well formed, but its values are not checked: names
         /// may be empty, numbers negative, lists long or with repetitions. A service refuses
         /// impossible values with INVALID_REQUEST.
@@ -29,46 +34,57 @@ macro_rules! services {
                 fn $method(&self, request: $request) -> impl Future<Output = $response> + Send;
             )+
 
-            /// A later call, which other implementations need not know.
-            #[doc(hidden)]
-            fn describe_readiness(
-                &self,
-                _: DescribeReadinessRequest,
-            ) -> impl Future<Output = DescribeReadinessResponse> + Send {
-                async { DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None) }
-            }
+            $(
+                /// A call of our own, which other implementations need not know.
+                #[doc(hidden)]
+                fn $optional(
+                    &self,
+                    _: $optional_request,
+                ) -> impl Future<Output = $optional_response> + Send {
+                    async { $optional_response::refused(ErrorCode::UNSUPPORTED_VERSION, None) }
+                }
+            )+
         }
 
         /// Calls `$with!(method Request, ...)` with every call of [`Service`].
         macro_rules! for_every_call {
             ($with:ident) => {
-                $with! { $( $method $request, )+ describe_readiness DescribeReadinessRequest, }
+                $with! { $( $method $request, )+ $( $optional $optional_request, )+ }
             };
         }
     };
 }
 
 services! {
-    /// Starts to mirror topics.
-    start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
-    /// Turns mirrored topics into ordinary ones; there is no way back.
-    stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse;
-    /// Lists the mirrors.
-    list_cluster_mirrors: ListClusterMirrorsRequest => ListClusterMirrorsResponse;
-    /// Describes the partitions that this process owns, and lists the other processes.
-    describe_cluster_mirrors: DescribeClusterMirrorsRequest => DescribeClusterMirrorsResponse;
-    /// Reads the states of partitions whose coordinator this process is.
-    read_mirror_states: ReadMirrorStatesRequest => ReadMirrorStatesResponse;
-    /// Writes states of partitions whose coordinator this process is.
-    write_mirror_states: WriteMirrorStatesRequest => WriteMirrorStatesResponse;
-    /// Pauses the mirroring of topics.
-    pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
-    /// Resumes the mirroring of paused topics.
-    resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
-    /// Forgets a mirror whose topics are all stopped.
-    delete_cluster_mirror: DeleteClusterMirrorRequest => DeleteClusterMirrorResponse;
-    /// Retries FAILED partitions now, even partitions without a planned retry.
-    recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
+    required {
+        /// Starts to mirror topics.
+        start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
+        /// Turns mirrored topics into ordinary ones; there is no way back.
+        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse;
+        /// Lists the mirrors.
+        list_cluster_mirrors: ListClusterMirrorsRequest => ListClusterMirrorsResponse;
+        /// Describes the partitions that this process owns, and lists the other processes.
+        describe_cluster_mirrors: DescribeClusterMirrorsRequest => DescribeClusterMirrorsResponse;
+        /// Reads the states of partitions whose coordinator this process is.
+        read_mirror_states: ReadMirrorStatesRequest => ReadMirrorStatesResponse;
+        /// Writes states of partitions whose coordinator this process is.
+        write_mirror_states: WriteMirrorStatesRequest => WriteMirrorStatesResponse;
+        /// Pauses the mirroring of topics.
+        pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
+        /// Resumes the mirroring of paused topics.
+        resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
+        /// Forgets a mirror whose topics are all stopped.
+        delete_cluster_mirror: DeleteClusterMirrorRequest => DeleteClusterMirrorResponse;
+        /// Retries FAILED partitions now, even partitions without a planned retry.
+        recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
+    }
+    optional {
+        describe_readiness: DescribeReadinessRequest => DescribeReadinessResponse;
+        begin_switch: BeginSwitchRequest => BeginSwitchResponse;
+        abandon_source: AbandonSourceRequest => AbandonSourceResponse;
+        describe_stops: DescribeStopsRequest => DescribeStopsResponse;
+        describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
+    }
 }
 
 #[expect(clippy::single_component_path_imports, reason = "exports a macro")]

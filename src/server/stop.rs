@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
-use truemirror_domain::shard::{Command, StopOptions};
+use truemirror_domain::shard::{Command, StopFacts, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
@@ -91,7 +91,9 @@ impl MirrorService {
             ..pairing.command(PromotionCause::Failover, None)
         });
         let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
-        let mut outcomes = self.stop_topics(&request, additions, command).await?;
+        let mut outcomes = self
+            .stop_topics(&request, additions, command, listed_so_far)
+            .await?;
 
         // The second half stops the requested topics that have no record.
         let mut unrecorded: BTreeMap<_, _> =
@@ -105,9 +107,9 @@ impl MirrorService {
             Some(listing) => listing,
             None => listing.await,
         };
-        match listing {
+        match &listing {
             Listing::Topics(topics) => {
-                let requested = topics.into_keys().filter(is_requested);
+                let requested = topics.keys().filter(|name| is_requested(name)).cloned();
                 unrecorded.extend(requested.map(|name| (name, Some(Addition::Topic))));
             }
             Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
@@ -146,7 +148,10 @@ impl MirrorService {
 
         if !unrecorded.is_empty() {
             let unrecorded = unrecorded.into_iter().collect();
-            outcomes.extend(self.stop_topics(&request, unrecorded, command).await?);
+            outcomes.extend(
+                self.stop_topics(&request, unrecorded, command, &listing)
+                    .await?,
+            );
         }
         if pairing.is_some() && !request.dry_run {
             self.lift_left_fences(mirror, &outcomes).await?;
@@ -234,6 +239,7 @@ impl MirrorService {
         request: &StopMirrorTopicsRequest,
         topics: StoppedTopics,
         command: Option<Command>,
+        listing: &Listing,
     ) -> Result<Outcomes, CallError> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let options = StopOptions {
@@ -243,10 +249,19 @@ impl MirrorService {
             is_for_all: is_for_all(&request.patterns),
         };
 
+        let model = self.states.model();
+        let stopped = model.pick_partitions(&request.mirror_name, |value| {
+            (value.state == PartitionState::Stopped).then_some(())
+        });
+        let facts = StopFacts {
+            source_has_answered: matches!(listing, Listing::Topics(_)),
+            still_stopped: stopped.into_keys().map(|key| key.partition.topic).collect(),
+        };
+
         let mirror = Arc::clone(&request.mirror_name);
         let responses = self
             .states
-            .stop_topics(mirror, topics, options, command)
+            .stop_noted_topics(mirror, topics, options, command, facts)
             .await?;
 
         let outcomes = responses

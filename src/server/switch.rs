@@ -1,6 +1,7 @@
 //! Handles the request for a switch: records it, or checks it for a dry run. Must not run the
 //! switch: `failover::switch` does.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -175,7 +176,7 @@ async fn check_turn(
     for (name, topic) in not_copied() {
         match topic.next_direction() {
             Direction::Conflict => {
-                let reason = pairing.names.reason(WaitCause::Conflict, &name);
+                let reason = pairing.reason(WaitCause::Conflict, from_ref(&name));
                 let message = format!("topic {name}: {reason}");
                 return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
             }

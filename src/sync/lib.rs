@@ -6,4 +6,5 @@ pub mod configs;
 pub mod groups;
 pub mod jobs;
 pub mod late_starts;
+pub mod selection_note;
 pub mod topics;

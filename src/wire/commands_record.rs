@@ -10,7 +10,7 @@ use truemirror_domain::state_topic::commands::{
 use self::fields::{CommandsFields, KeyFields};
 use crate::bounded::{EncodeError, Reader, Writer};
 use crate::schema::Field;
-use crate::state_record::{KEY, StateRecordError, VALUE, VERSION};
+use crate::state_record::{KEY, StateRecordError, decode_fields, encode_fields};
 
 pub(crate) const COMMANDS: i16 = 40;
 
@@ -68,12 +68,7 @@ pub(crate) fn encode(
     key.put_i16(COMMANDS);
     fields.encode(KEY, &mut key);
 
-    let value = value.map(|commands| {
-        let mut value = Writer::new();
-        value.put_i16(VERSION);
-        to_fields(commands).encode(VALUE, &mut value);
-        value.into_bytes()
-    });
+    let value = value.map(|commands| encode_fields(&to_fields(commands)));
     Ok((key.into_bytes()?, value.transpose()?))
 }
 
@@ -93,16 +88,7 @@ pub(crate) fn decode(
     let Some(value) = value else {
         return Ok((key, None));
     };
-    let mut value = Reader::new(value.clone());
-    let version = value.i16()?;
-    if version != VERSION {
-        return Err(StateRecordError::NewerVersion {
-            type_id: COMMANDS,
-            version,
-        });
-    }
-    let fields = CommandsFields::decode(VALUE, &mut value)?;
-    value.finish()?;
+    let fields: CommandsFields = decode_fields(COMMANDS, value)?;
     Ok((key, Some(from_fields(&fields))))
 }
 

@@ -1,7 +1,8 @@
 //! A note as bytes and back. Must not interpret a note.
 //!
-//! Each kind of note has its own record type, but all share the layout of type 10: a key with a
-//! mirror and a topic, and a value with a number for each of some partitions.
+//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. A stop
+//! (`stop_record`) and a selection (`selection_record`) have values of their own. The other notes
+//! have the value of type 10, a number for each of some partitions.
 //!
 //! | note | numbers |
 //! |---|---|
@@ -22,6 +23,7 @@ use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
+use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::values::{
     GroupKey, GroupValue, StateKey, StateRecord, StateValue,
@@ -30,7 +32,9 @@ use truemirror_domain::state_topic::values::{
 use crate::api::list_offsets::{EARLIEST, LATEST};
 use crate::bounded::EncodeError;
 use crate::group_record::INHERITED;
-use crate::state_record::{self, StateRecordError};
+use crate::selection_record::SelectionFields;
+use crate::state_record::{self, StateRecordError, decode_fields, encode_fields};
+use crate::stop_record::StopFields;
 
 /// The stored value of a note, by partition.
 type Numbers = BTreeMap<i32, i64>;
@@ -40,7 +44,7 @@ const SECOND_ID_PLACE: i32 = -2;
 const QUOTA_PLACE: i32 = 0;
 const START_PLACE: i32 = 0;
 
-const KINDS: [NoteKind; 12] = [
+const KINDS: [NoteKind; 14] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -53,6 +57,8 @@ const KINDS: [NoteKind; 12] = [
     NoteKind::Chosen,
     NoteKind::Quota,
     NoteKind::Compacted,
+    NoteKind::Stop,
+    NoteKind::Selection,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -69,6 +75,8 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Chosen => 37,
         NoteKind::Quota => 50,
         NoteKind::Compacted => 60,
+        NoteKind::Stop => 70,
+        NoteKind::Selection => 71,
     }
 }
 
@@ -76,6 +84,7 @@ pub(crate) fn encode(
     key: &NoteKey,
     note: Option<&Note>,
 ) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let numbers = note.and_then(pack);
     let as_type_10 = StateRecord {
         key: StateKey::Group {
             mirror: Arc::clone(&key.mirror),
@@ -83,10 +92,18 @@ pub(crate) fn encode(
                 topic: Arc::clone(&key.topic),
             },
         },
-        value: note.map(|note| StateValue::Group(GroupValue::Inherited(pack(note)))),
+        value: numbers.map(|numbers| StateValue::Group(GroupValue::Inherited(numbers))),
     };
 
-    let (key_bytes, value_bytes) = state_record::encode(&as_type_10)?;
+    let (key_bytes, numbers_bytes) = state_record::encode(&as_type_10)?;
+    let value_bytes = match note {
+        Some(Note::Stop(stop)) => Some(encode_fields(&StopFields::of(stop))?),
+        Some(Note::Selection(selection)) => {
+            let SelectionNote { include, exclude } = selection.clone();
+            Some(encode_fields(&SelectionFields { include, exclude })?)
+        }
+        _ => numbers_bytes,
+    };
     Ok((with_type(&key_bytes, type_id_of(key.kind)), value_bytes))
 }
 
@@ -98,7 +115,12 @@ pub(crate) fn decode(
     let kind = KINDS.into_iter().find(|kind| type_id_of(*kind) == type_id);
     let kind = kind.ok_or(StateRecordError::UnknownType(type_id))?;
 
-    let as_type_10 = state_record::decode(Some(&with_type(key, INHERITED)), value)?;
+    let (own_value, numbers_value) = match kind {
+        NoteKind::Stop | NoteKind::Selection => (value, None),
+        _ => (None, value),
+    };
+
+    let as_type_10 = state_record::decode(Some(&with_type(key, INHERITED)), numbers_value)?;
     let StateKey::Group {
         mirror,
         key: GroupKey::Inherited { topic },
@@ -107,8 +129,16 @@ pub(crate) fn decode(
         return Err(StateRecordError::UnknownType(type_id));
     };
 
-    let note = match as_type_10.value {
-        Some(StateValue::Group(GroupValue::Inherited(numbers))) => Some(unpack(kind, numbers)),
+    let note = match (own_value, as_type_10.value) {
+        (Some(value), _) if kind == NoteKind::Selection => {
+            let SelectionFields { include, exclude } = decode_fields(type_id, value)?;
+            Some(Note::Selection(SelectionNote { include, exclude }))
+        }
+        (Some(value), _) => {
+            let fields: StopFields = decode_fields(type_id, value)?;
+            Some(Note::Stop(fields.into_note()))
+        }
+        (None, Some(StateValue::Group(GroupValue::Inherited(numbers)))) => unpack(kind, numbers),
         _ => None,
     };
     Ok((
@@ -129,8 +159,10 @@ fn with_type(key: &Bytes, type_id: i16) -> Bytes {
     retyped.freeze()
 }
 
-fn pack(note: &Note) -> Numbers {
-    match note {
+/// `None` for a note with a value of its own.
+fn pack(note: &Note) -> Option<Numbers> {
+    Some(match note {
+        Note::Stop(_) | Note::Selection(_) => return None,
         Note::Ended
         | Note::RepairAllowed
         | Note::FenceRemoved
@@ -153,13 +185,14 @@ fn pack(note: &Note) -> Numbers {
         }
         Note::Compacted(Compaction { ids, ends }) => with_ids(ends, ids.source, ids.destination),
         Note::Quota(value) => [(QUOTA_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
-    }
+    })
 }
 
-fn unpack(kind: NoteKind, mut numbers: Numbers) -> Note {
+fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
     let mut take = |place| numbers.remove(&place).unwrap_or(0).to_be_bytes();
 
-    match kind {
+    Some(match kind {
+        NoteKind::Stop | NoteKind::Selection => return None,
         NoteKind::Ended => Note::Ended,
         NoteKind::RepairAllowed => Note::RepairAllowed,
         NoteKind::FenceRemoved => Note::FenceRemoved,
@@ -189,7 +222,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Note {
             ends: numbers,
         }),
         NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(QUOTA_PLACE)))),
-    }
+    })
 }
 
 fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
@@ -201,7 +234,12 @@ fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use truemirror_domain::state_topic::shard_record::ShardRecord;
+    use truemirror_domain::state_topic::stop::{
+        Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
+    };
     use truemirror_domain::types::TopicId;
 
     use super::*;
@@ -247,16 +285,54 @@ mod tests {
         ]
     }
 
+    /// A stop that runs, one without partitions, and one with known and unknown numbers.
+    fn stops() -> [StopNote; 3] {
+        let counted = StoppedPartition {
+            source_end_offset: Some(9),
+            decided_end: Some(8),
+            least_records: 3,
+            most_records: Some(4),
+            decided_records: 2,
+            open_transactions: 1,
+            age: Some(Duration::from_millis(1_500)),
+            ..StoppedPartition::at(5, Ending::Halted)
+        };
+        let result = StopResult {
+            source: SourceAtEnd::Hindered,
+            omits_shortfalls: true,
+            refresh_interval: Duration::from_secs(30),
+            partitions: [
+                (0, counted),
+                (2, StoppedPartition::at(7, Ending::Unreported)),
+            ]
+            .into(),
+        };
+        [None, Some(StopResult::default()), Some(result)].map(|result| StopNote {
+            source_has_answered: result.is_some(),
+            is_abandoned: result.is_none(),
+            is_uncopied: result.is_none(),
+            result,
+        })
+    }
+
     #[test]
     fn notes_keep_their_stored_numbers() {
         for (note, _, numbers) in examples() {
-            assert_eq!(pack(&note), numbers, "{note:?}");
+            assert_eq!(pack(&note), Some(numbers), "{note:?}");
         }
     }
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        for (note, type_id, _) in examples() {
+        let numbered = examples()
+            .into_iter()
+            .map(|(note, type_id, _)| (note, type_id));
+        let stops = stops().into_iter().map(|stop| (Note::Stop(stop), 70));
+        let selection = Note::Selection(SelectionNote {
+            include: vec!["orders.*".into()],
+            exclude: vec!["orders-test".into()],
+        });
+        for (note, type_id) in numbered.chain(stops).chain([(selection, 71)]) {
             let key = note.kind().of(&"m".into(), &"t".into());
             for note in [None, Some(note)] {
                 let record = ShardRecord::Note(key.clone(), note);

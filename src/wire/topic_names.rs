@@ -90,9 +90,13 @@ untranslated! {
 
 // These requests go to a process of truemirror, never to a broker.
 untranslated! {
+    mirror_rpc::AbandonSourceRequest,
+    mirror_rpc::BeginSwitchRequest,
     mirror_rpc::DeleteClusterMirrorRequest,
     mirror_rpc::DescribeClusterMirrorsRequest,
+    mirror_rpc::DescribeCopiesRequest,
     mirror_rpc::DescribeReadinessRequest,
+    mirror_rpc::DescribeStopsRequest,
     mirror_rpc::ListClusterMirrorsRequest,
     mirror_rpc::PauseMirrorTopicsRequest,
     mirror_rpc::ReadMirrorStatesRequest,

@@ -5,6 +5,7 @@
 //! the fields is the order in the help.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
@@ -135,8 +136,12 @@ pub struct ResumeArgs {
     pub removal: RemovalFlags,
 }
 
+const STOP_TIMEOUT_HELP: &str =
+    "Time limit for an answer, and for --wait [default: 35s for an answer, 4m for --wait]";
+
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
+#[command(mut_arg("timeout", |arg| arg.hide_default_value(true).help(STOP_TIMEOUT_HELP)))]
 pub struct StopArgs {
     #[command(flatten)]
     pub route: RouteArgs,
@@ -160,9 +165,19 @@ pub struct StopFlags {
     /// consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
-    /// End when the topics are writable, or with 1 after --timeout
+    /// End with the result when the topics are writable, or with 1 after --timeout
     #[arg(long, conflicts_with = "dry_run")]
     pub wait: bool,
+    /// The time limit of `--wait`, if it is not that of `--timeout`.
+    #[arg(skip)]
+    pub wait_limit: Option<Duration>,
+    /// Do not wait for the source: its records that are not copied yet stay there. Also ends the
+    /// wait of a running stop
+    #[arg(long, conflicts_with = "dry_run")]
+    pub abandon_source: bool,
+    /// Print the result as JSON, with the end of each copy; implies --wait
+    #[arg(long, conflicts_with = "dry_run")]
+    pub json: bool,
     #[command(flatten)]
     pub limits: LimitArgs,
 }

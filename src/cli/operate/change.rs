@@ -15,7 +15,7 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::arguments::ChangeFlags;
-use super::console::{eprint, print};
+use super::console::{Output, eprint};
 use super::members::{find_mirror, gather};
 use super::messages::refusal;
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
@@ -115,6 +115,7 @@ pub(super) struct TopicCommand<'a> {
     pub(super) exclude: &'a [String],
     /// Only a stop raises leader epochs.
     pub(super) raise_epochs: bool,
+    pub(super) output: Output,
 }
 
 impl<'a> TopicCommand<'a> {
@@ -127,6 +128,7 @@ impl<'a> TopicCommand<'a> {
             selection: flags.topics.selection(),
             exclude: &[],
             raise_epochs: false,
+            output: Output::Text,
         }
     }
 
@@ -254,7 +256,7 @@ impl<'a> TopicCommand<'a> {
         let matching = counted(resolved.left_out.len(), "topic");
         let line =
             format!("mirror {mirror}: nothing to do: {matching} found, none of them {effect}\n");
-        print(&line)?;
+        self.output.say(&line)?;
         Ok(true)
     }
 
@@ -284,7 +286,7 @@ impl<'a> TopicCommand<'a> {
             text.push_str("; topics are writable when truemirror describe shows STOPPED");
         }
 
-        print(&(text + "\n"))?;
+        self.output.say(&(text + "\n"))?;
         Ok(refused == 0)
     }
 

@@ -35,3 +35,20 @@ pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
         Err(OperateError::Declined)
     }
 }
+
+/// The form of a command's standard output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Output {
+    Text,
+    Json,
+}
+
+impl Output {
+    /// Prints text for people. Beside JSON it goes to standard error.
+    pub(super) fn say(self, text: &str) -> Result<(), OperateError> {
+        match self {
+            Self::Text => print(text),
+            Self::Json => eprint(text),
+        }
+    }
+}

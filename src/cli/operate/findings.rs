@@ -2,23 +2,26 @@
 //! Must not judge a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::{Depth, Finding, Report, Severity};
+use truemirror_readiness::{Depth, Finding, Report, Severity, SwitchVerdict};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, MirrorResponse};
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
+use super::server::{OperateError, Server, ServerArgs};
 
 /// A switch takes a cluster for dead after this time.
 pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A stop goes on without the verdict after this time.
 const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
+
+/// The pause before a process that reads the state topic is asked again.
+const LOADING_PAUSE: Duration = Duration::from_millis(250);
 
 /// The report of a process; empty if it has an older version.
 pub(super) async fn request_report(
@@ -31,136 +34,131 @@ pub(super) async fn request_report(
         ..args.clone()
     };
     let server = Server::connect(&listener).await?;
-    let response = match server.call(request).await {
-        Err(OperateError::NotOurs { .. }) => return Ok(Report::default()),
-        response => response?,
+    let Some(response) = server.call_if_known("readiness", request).await? else {
+        return Ok(Report::default());
     };
 
-    if response.error_code != ErrorCode::UNSUPPORTED_VERSION {
-        ensure_accepted("readiness", response.error_code, response.error_message())?;
-    }
-    Ok(serde_json::from_slice(&response.report).unwrap_or_default())
+    serde_json::from_slice(&response.report).map_err(|error| OperateError::Refused {
+        what: "readiness".to_owned(),
+        code: ErrorCode::CORRUPT_MESSAGE,
+        message: Some(format!("the report of {} cannot be read: {error}", args.server).into()),
+    })
 }
 
-fn switch_runs(report: &Report, mirror: &str) -> bool {
-    let mut verdicts = report.mirrors.iter();
-    verdicts.any(|verdict| verdict.mirror == mirror && verdict.has(Code::SwitchRuns))
-}
-
-/// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless
-/// their topics have no direction. While a switch runs, all are at most tasks.
-fn selected_findings(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
-    let mut selected = Vec::new();
-    let is_switch_running = switch_runs(&report, mirror);
-
-    for verdict in report.mirrors {
-        for mut finding in verdict.findings {
-            if finding.is(Code::SwitchRuns) {
-                continue;
-            }
-
-            let is_own = verdict.mirror == mirror
-                || finding.is(Code::Undecided)
-                || finding.is(Code::Conflict)
-                || finding.is(Code::TopicEnded);
-            if is_switch_running || !is_own {
-                finding.severity = finding.severity.max(Severity::Task);
-            }
-
-            if finding.topics.is_empty()
-                || finding.topics.iter().any(|topic| selection.contains(topic))
-            {
-                selected.push(finding);
-            }
-        }
-    }
-    selected
-}
-
-/// The verdict on one switch.
-pub(super) struct SwitchVerdict {
-    pub(super) findings: Vec<Finding>,
-    /// The topics that the switch must move.
-    pub(super) due: BTreeSet<Arc<str>>,
-    /// False if an earlier switch can have moved the clients already.
-    pub(super) is_source_active: bool,
-    /// The switch of an earlier command runs.
-    pub(super) switch_runs: bool,
-}
-
+/// Waits for a process that has just started, because its verdict is an obstacle until then.
 pub(super) async fn of_switch(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
 ) -> Result<SwitchVerdict, OperateError> {
     let request = Depth::Lag.request(Some(mirror), CLUSTER_TIMEOUT);
-    let report = request_report(args, &request, 3 * CLUSTER_TIMEOUT).await?;
-
-    let own = report
-        .mirrors
-        .iter()
-        .find(|verdict| verdict.mirror == mirror)
-        .filter(|verdict| verdict.destination.answers == Some(true));
-    let topics = own.iter().flat_map(|verdict| &verdict.topics);
-    let due: BTreeSet<_> = topics
-        .filter(|topic| selection.contains(topic))
-        .map(|topic| topic.as_str().into())
-        .collect();
-    let is_source_active =
-        !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
-
-    let switch_runs = switch_runs(&report, mirror);
-    let mut findings = selected_findings(report, mirror, selection);
-
-    // A repeated command must learn that its switch is done.
-    if due.is_empty() {
-        for finding in &mut findings {
-            if finding.is(Code::PathBroken) {
-                finding.severity = Severity::Task;
-            }
+    let deadline = Instant::now() + CLUSTER_TIMEOUT;
+    loop {
+        let report = request_report(args, &request, 3 * CLUSTER_TIMEOUT).await?;
+        if !report.is_loading || Instant::now() >= deadline {
+            return Ok(SwitchVerdict::of(report, mirror, |topic| {
+                selection.contains(topic)
+            }));
         }
+        sleep(LOADING_PAUSE).await;
     }
-
-    Ok(SwitchVerdict {
-        findings,
-        due,
-        is_source_active,
-        switch_runs,
-    })
 }
 
-/// The losses of a stop. The stop has its own words for a dead source.
+/// How long a stop waits for the verdict.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Haste {
+    /// Clients wait for the stop.
+    Urgent,
+    /// A limit depends on the verdict, so a slow cluster must not pass for one without findings.
+    Thorough,
+}
+
+/// The part of the verdict that concerns a stop.
+#[derive(Debug, Default)]
+pub(super) struct StopVerdict {
+    /// The findings about records and topics that the stop leaves behind. The stop has its own
+    /// words for a dead source.
+    pub(super) losses: Vec<Finding>,
+    /// The selected topics whose clients may use the source, with or without a copy.
+    pub(super) topics: BTreeSet<String>,
+    /// The topics that have partitions without a copy.
+    pub(super) incomplete: BTreeSet<String>,
+    /// Why the source can have records in other topics, too.
+    pub(super) doubt: Option<String>,
+}
+
+impl StopVerdict {
+    fn of(report: Report, mirror: &str, selection: &Selection) -> Self {
+        let own = report.mirrors.iter().find(|own| own.mirror == mirror);
+        let mut topics: BTreeSet<_> = own.iter().flat_map(|own| own.topics.clone()).collect();
+        let other_site = own
+            .filter(|own| own.pair.is_some() && own.topics.is_empty())
+            .filter(|own| own.source.answers == Some(false))
+            .map(|own| format!("{} does not answer, and may have clients", own.source.name));
+
+        let mut findings = report.into_findings(mirror, |topic| selection.contains(topic));
+        let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());
+        let doubt = doubts().next().map(|doubt| doubt.text.clone());
+        topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
+        topics.retain(|topic| selection.contains(topic));
+
+        findings.retain(|finding| {
+            finding.is(Code::IncompleteCopy)
+                || finding.is(Code::LateStart)
+                || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
+        });
+        let not_copied = findings.iter().filter(|loss| loss.is(Code::NotCopied));
+        Self {
+            incomplete: not_copied.flat_map(|loss| loss.topics.clone()).collect(),
+            losses: findings,
+            topics,
+            doubt: doubt.or(other_site),
+        }
+    }
+}
+
 pub(super) async fn of_stop(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
-) -> Vec<Finding> {
-    let request = DescribeReadinessRequest {
-        is_urgent: true,
-        ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
+    haste: Haste,
+) -> StopVerdict {
+    let (request, timeout) = match haste {
+        Haste::Urgent => {
+            let request = DescribeReadinessRequest {
+                is_urgent: true,
+                ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
+            };
+            (request, STOP_VERDICT_TIMEOUT)
+        }
+        Haste::Thorough => {
+            let request = Depth::Findings.request(Some(mirror), STOP_VERDICT_TIMEOUT);
+            (request, 3 * CLUSTER_TIMEOUT)
+        }
     };
 
-    let response = request_report(args, &request, STOP_VERDICT_TIMEOUT.min(args.timeout)).await;
+    let response = request_report(args, &request, timeout.min(args.timeout)).await;
     match response {
-        Ok(report) => {
-            let is_loss = |finding: &Finding| {
-                finding.is(Code::IncompleteCopy)
-                    || finding.is(Code::LateStart)
-                    || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
-            };
-            selected_findings(report, mirror, selection)
-                .into_iter()
-                .filter(is_loss)
-                .collect()
-        }
+        Ok(report) => StopVerdict::of(report, mirror, selection),
         // The stop itself reports these errors.
-        Err(OperateError::Unreachable { .. } | OperateError::Config(_)) => Vec::new(),
-        Err(error) => vec![Finding::new(
-            Severity::Note,
-            Code::NotChecked,
-            format!("the copies are not checked: {}", error.first_line()),
-            "run truemirror status after the stop",
-        )],
+        Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
+            doubt: Some(error.first_line()),
+            ..StopVerdict::default()
+        },
+        Err(error) => {
+            let text = format!("the copies are not checked: {}", error.first_line());
+            let remedy = "run truemirror status after the stop";
+            StopVerdict {
+                losses: vec![Finding::new(
+                    Severity::Note,
+                    Code::NotChecked,
+                    &text,
+                    remedy,
+                )],
+                doubt: Some(text),
+                ..StopVerdict::default()
+            }
+        }
     }
 }
 

@@ -7,30 +7,36 @@ use std::time::Duration;
 
 use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::TopicPartition;
 use truemirror_terminal::output::plain_table;
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
-    ForecastPartition, MirrorForecast,
+    DescribeClusterMirrorsRequest, DescribeCopiesRequest, DescribeCopiesResponse, DescribedMirror,
+    DescribedMirrorPartition, DescribedMirrorTopic, ForecastPartition, MirrorForecast,
 };
 use truemirror_wire::reason_text;
 
+use super::findings::StopVerdict;
 use super::members::{find_mirror, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{known_duration, restored_configs, state_of};
 
+const UNKNOWN: &str = "unknown";
+
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
-    /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is
-    /// unknown; 0 also refuses open transactions
-    #[arg(long, value_name = "RECORDS", requires = "dry_run")]
+    /// Change nothing and exit with 3 if a failover now would lose more records, or if the number
+    /// is unknown; 0 also refuses open transactions. With --wait, so many records may stay behind
+    #[arg(long, value_name = "RECORDS")]
     pub max_loss: Option<u64>,
-    /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the
-    /// time is unknown
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "dry_run")]
+    /// Change nothing and exit with 3 if a failover now would lose records of a longer time, or if
+    /// the time is unknown
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub max_lag: Option<Duration>,
 }
 
@@ -40,9 +46,7 @@ struct Row<'f> {
     topic: &'f DescribedMirrorTopic,
     /// Its partitions that are not stopped.
     partitions: usize,
-    records: Count,
-    /// `None` if unknown.
-    lag: Option<Duration>,
+    loss: Loss,
     /// Its open transactions, as lines; `None` if unknown.
     open_transactions: Option<Vec<String>>,
     /// Its partitions that a stop leaves as they are, as lines.
@@ -50,9 +54,13 @@ struct Row<'f> {
 }
 
 /// The forecast for the selected topics.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Losses<'f> {
     rows: Vec<Row<'f>>,
+    /// The topics whose clients may use the source, and that have no row.
+    uncounted: Vec<String>,
+    /// The mirror's `metadata_refresh_interval`, if the source has not listed its topics.
+    unlisted_time: Option<Duration>,
     forecast: Option<&'f MirrorForecast>,
 }
 
@@ -61,10 +69,12 @@ pub(super) struct Losses<'f> {
 pub(super) struct Forecast {
     mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
+    refresh_interval: Duration,
+    observations: Observations,
 }
 
-/// Requests a forecast from the server, and the lag of their partitions from all processes. Fails
-/// if `selection` matches no topic.
+/// Requests a forecast from the server, and the states and ages of the partitions from all
+/// processes. Fails if `selection` matches no topic.
 pub(super) async fn fetch(
     args: &ServerArgs,
     name: &str,
@@ -77,6 +87,7 @@ pub(super) async fn fetch(
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
     let (response, mut gathered) = tokio::try_join!(call, gather(args, Some(name)))?;
+    let copies = describe_copies(args, name).await?;
 
     let mut forecasts = response.forecasts.into_iter();
     let forecast = forecasts.find(|forecast| *forecast.mirror_name == *name);
@@ -93,7 +104,26 @@ pub(super) async fn fetch(
             patterns: selection.quoted_patterns(),
         });
     }
-    Ok(Forecast { mirror, forecast })
+    Ok(Forecast {
+        mirror,
+        forecast,
+        refresh_interval: copies.refresh_interval().unwrap_or_default(),
+        observations: copies.into_observations(),
+    })
+}
+
+/// A process of an older version has no observations, so the time of a loss is unknown then.
+async fn describe_copies(
+    args: &ServerArgs,
+    mirror: &str,
+) -> Result<DescribeCopiesResponse, OperateError> {
+    let request = DescribeCopiesRequest {
+        mirror_name: mirror.into(),
+        is_forwarded: false,
+    };
+    let server = Server::connect(args).await?;
+    let response = server.call_if_known("forecast", &request).await?;
+    Ok(response.unwrap_or_default())
 }
 
 /// The partitions of a forecast, without states.
@@ -153,17 +183,41 @@ pub(super) fn halted(
 }
 
 impl Forecast {
-    /// The losses of the topics in `selection` that are not stopped.
-    pub(super) fn losses(&self, selection: &Selection) -> Losses<'_> {
+    /// The losses of the topics in `selection` that are not stopped, and of all topics of the
+    /// `verdict`.
+    pub(super) fn losses(&self, selection: &Selection, verdict: &StopVerdict) -> Losses<'_> {
         let forecast = self.forecast.as_ref();
-        let rows = rows(&self.mirror, forecast, |topic| selection.contains(topic));
-        Losses { rows, forecast }
+        let mut rows = rows(&self.mirror, forecast, &self.observations, |topic| {
+            selection.contains(topic)
+        });
+
+        // Without a listing, a row lacks the partitions that no process has begun to copy.
+        let is_listed = forecast.is_some_and(|forecast| !forecast.partitions.is_empty());
+        for row in &mut rows {
+            if !is_listed && verdict.incomplete.contains(&*row.topic.topic_name) {
+                row.loss = Loss::unknown(Unknown::NotCopied);
+            }
+        }
+
+        let mut uncounted = verdict.topics.clone();
+        for row in &rows {
+            uncounted.remove(&*row.topic.topic_name);
+        }
+
+        let has_time = rows.iter().any(|row| row.loss.time().is_some());
+        Losses {
+            unlisted_time: (!is_listed && has_time).then_some(self.refresh_interval),
+            uncounted: uncounted.into_iter().collect(),
+            rows,
+            forecast,
+        }
     }
 }
 
 fn rows<'f>(
     mirror: &'f DescribedMirror,
     forecast: Option<&'f MirrorForecast>,
+    observations: &Observations,
     is_selected: impl Fn(&str) -> bool,
 ) -> Vec<Row<'f>> {
     let losses: BTreeMap<(&str, i32), &ForecastPartition> = forecast
@@ -176,7 +230,7 @@ fn rows<'f>(
     for topic in &mirror.topics {
         if is_selected(&topic.topic_name) {
             let loss_of = |index| losses.get(&(&*topic.topic_name, index)).copied();
-            rows.extend(row(topic, loss_of));
+            rows.extend(row(topic, observations, loss_of));
         }
     }
     rows
@@ -185,6 +239,7 @@ fn rows<'f>(
 /// `None` if all partitions of the topic are stopped.
 fn row<'f>(
     topic: &'f DescribedMirrorTopic,
+    observations: &Observations,
     loss_of: impl Fn(i32) -> Option<&'f ForecastPartition>,
 ) -> Option<Row<'f>> {
     // A partition stays STOPPED for a moment after a start.
@@ -199,10 +254,11 @@ fn row<'f>(
         return None;
     }
 
-    let lags: Option<Vec<_>> = mirrored
-        .iter()
-        .map(|(partition, loss)| lag(partition, *loss))
-        .collect();
+    let losses = mirrored.iter().map(|(partition, forecast)| {
+        let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
+        let age = observations.get(&name).and_then(|seen| seen.age);
+        Loss::new(missing_records(*forecast), age, Unknown::NoLeader)
+    });
     let transactions: Option<Vec<_>> = mirrored
         .iter()
         .map(|(_, loss)| transaction_lines(topic, (*loss)?))
@@ -211,11 +267,7 @@ fn row<'f>(
     Some(Row {
         topic,
         partitions: mirrored.len(),
-        records: mirrored
-            .iter()
-            .map(|(_, loss)| missing_records(*loss))
-            .sum(),
-        lag: lags.map(longest),
+        loss: losses.sum(),
         open_transactions: transactions.map(|lines| lines.concat()),
         halted: halted(topic, |index| missing_records(loss_of(index))),
     })
@@ -224,25 +276,8 @@ fn row<'f>(
 fn missing_records(loss: Option<&ForecastPartition>) -> Count {
     loss.map_or(Count::UNKNOWN, |loss| Count {
         least: loss.least_records,
-        most: Some(loss.most_records),
+        most: (loss.most_records < i64::MAX).then_some(loss.most_records),
     })
-}
-
-/// The age of the oldest missing record. While the source is silent, each record since its last
-/// response can be missing.
-fn lag(partition: &DescribedMirrorPartition, loss: Option<&ForecastPartition>) -> Option<Duration> {
-    match loss {
-        Some(loss) if loss.most_records == 0 => Some(Duration::ZERO),
-        Some(loss) => {
-            let waiting = known_duration(loss.waiting_ms).unwrap_or_default();
-            known_duration(partition.lag_ms).map(|lag| lag.max(waiting))
-        }
-        None => known_duration(partition.lag_ms),
-    }
-}
-
-fn longest(lags: Vec<Duration>) -> Duration {
-    lags.into_iter().max().unwrap_or_default()
 }
 
 /// A line for each open transaction; `None` if they are unknown.
@@ -268,7 +303,7 @@ fn transaction_lines(
 }
 
 fn or_unknown(figure: Option<String>) -> String {
-    figure.unwrap_or_else(|| "unknown".to_owned())
+    figure.unwrap_or_else(|| UNKNOWN.to_owned())
 }
 
 fn seconds(lag: Option<Duration>) -> String {
@@ -276,13 +311,18 @@ fn seconds(lag: Option<Duration>) -> String {
 }
 
 impl Losses<'_> {
-    fn records(&self) -> Count {
-        self.rows.iter().map(|row| row.records).sum()
+    fn total(&self) -> Loss {
+        let counted = self.rows.iter().map(|row| row.loss);
+        let uncounted = self.uncounted.iter();
+        let total: Loss = counted
+            .chain(uncounted.map(|_| Loss::unknown(Unknown::NotCopied)))
+            .sum();
+        self.with_unlisted(total)
     }
 
-    fn lag(&self) -> Option<Duration> {
-        let lags: Option<Vec<_>> = self.rows.iter().map(|row| row.lag).collect();
-        lags.map(longest)
+    fn with_unlisted(&self, loss: Loss) -> Loss {
+        self.unlisted_time
+            .map_or(loss, |time| loss.with_unlisted(time))
     }
 
     /// The topics that are not stopped.
@@ -305,7 +345,7 @@ impl Losses<'_> {
         let first = format!(
             "Records that only the source has: {}. If the source answers, the stop copies them \
              first, with these exceptions:",
-            self.records()
+            self.total().records()
         );
         let mut lines: Vec<String> = self.left_out().map(|line| format!("  {line}")).collect();
         if lines.is_empty() {
@@ -316,7 +356,7 @@ impl Losses<'_> {
 
     /// The forecast, with a final line feed; empty if the command would stop nothing.
     pub(super) fn text(&self) -> String {
-        if self.rows.is_empty() {
+        if self.rows.is_empty() && self.uncounted.is_empty() {
             return String::new();
         }
 
@@ -326,20 +366,25 @@ impl Losses<'_> {
         for row in &self.rows {
             table.add_row([
                 row.topic.topic_name.to_string(),
-                row.records.to_string(),
-                seconds(row.lag),
+                row.loss.records().to_string(),
+                seconds(self.with_unlisted(row.loss).time()),
                 transactions(row.open_transactions.as_ref().map(Vec::len)),
             ]);
+        }
+
+        for topic in &self.uncounted {
+            table.add_row([topic, UNKNOWN, UNKNOWN, UNKNOWN]);
         }
 
         let open = self
             .rows
             .iter()
-            .map(|row| row.open_transactions.as_ref().map(Vec::len));
+            .map(|row| row.open_transactions.as_ref().map(Vec::len))
+            .chain(self.uncounted.iter().map(|_| None));
         table.add_row([
             "total".to_owned(),
-            self.records().to_string(),
-            seconds(self.lag()),
+            self.total().records().to_string(),
+            seconds(self.total().time()),
             transactions(open.sum()),
         ]);
 
@@ -349,6 +394,13 @@ impl Losses<'_> {
             table.trim_fmt(),
             String::new(),
         ];
+        lines.extend(self.unlisted_time.map(|time| {
+            format!(
+                "SECONDS include {} (metadata_refresh_interval) for topics and partitions that \
+                 truemirror has not listed yet",
+                humantime::format_duration(time)
+            )
+        }));
         lines.extend(self.left_out());
         lines.extend(self.gaps());
         lines.extend(self.groups());
@@ -440,7 +492,7 @@ impl Losses<'_> {
     /// Compares the forecast with the limits.
     pub(super) fn check_limits(&self, limits: &LimitArgs) -> Result<(), OperateError> {
         let mut errors = Vec::new();
-        let records = self.records();
+        let records = self.total().records();
         if let Some(limit) = limits.max_loss.filter(|limit| !records.is_within(*limit)) {
             errors.push(format!("missing records: {records}, --max-loss is {limit}"));
         }
@@ -458,11 +510,13 @@ impl Losses<'_> {
             ));
         }
 
-        let lag = self.lag();
-        let is_within = |limit: &Duration| lag.is_some_and(|lag| lag <= *limit);
-        if let Some(limit) = limits.max_lag.filter(|limit| !is_within(limit)) {
+        let loss = self.total();
+        if let Some(limit) = limits.max_lag.filter(|limit| !loss.is_within_time(*limit)) {
             let limit = humantime::format_duration(limit);
-            errors.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
+            errors.push(format!(
+                "seconds: {}, --max-lag is {limit}",
+                seconds(loss.time())
+            ));
         }
 
         if errors.is_empty() {
@@ -475,18 +529,14 @@ impl Losses<'_> {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::failover::observation::Observation;
     use truemirror_wire::mirror_rpc::{ForecastGroup, ForecastTransaction, HeldConfig};
 
     use super::*;
 
-    fn partition(
-        partition_index: i32,
-        state: PartitionState,
-        lag_ms: i64,
-    ) -> DescribedMirrorPartition {
+    fn partition(partition_index: i32, state: PartitionState) -> DescribedMirrorPartition {
         DescribedMirrorPartition {
             partition_index,
-            lag_ms,
             state_value: state.name().into(),
             ..DescribedMirrorPartition::default()
         }
@@ -515,7 +565,7 @@ mod tests {
         use PartitionState::{Mirroring, Stopped};
         let mut orders = topic(
             "orders",
-            vec![partition(0, Mirroring, 400), partition(1, Mirroring, 1_500)],
+            vec![partition(0, Mirroring), partition(1, Mirroring)],
         );
         orders.held_configs = vec![HeldConfig {
             name: "retention.ms".into(),
@@ -524,12 +574,28 @@ mod tests {
         orders.write_denied = true;
         DescribedMirror {
             topics: vec![
-                topic("done", vec![partition(0, Stopped, -1)]),
+                topic("done", vec![partition(0, Stopped)]),
                 orders,
-                topic("quiet", vec![partition(0, Mirroring, 900)]),
+                topic("quiet", vec![partition(0, Mirroring)]),
             ],
             ..DescribedMirror::default()
         }
+    }
+
+    fn observations() -> Observations {
+        let ages = [
+            ("orders", 0, 60_000),
+            ("orders", 1, 1_500),
+            ("quiet", 0, 900),
+        ];
+        let observations = ages.map(|(topic, index, age_ms)| {
+            let observation = Observation {
+                age: Some(Duration::from_millis(age_ms)),
+                stop: None,
+            };
+            (TopicPartition::new(topic, index), observation)
+        });
+        observations.into()
     }
 
     fn forecast() -> MirrorForecast {
@@ -556,8 +622,9 @@ mod tests {
         let mirror = mirror();
         let forecast = forecast();
         let losses = Losses {
-            rows: rows(&mirror, Some(&forecast), |_| true),
+            rows: rows(&mirror, Some(&forecast), &observations(), |_| true),
             forecast: Some(&forecast),
+            ..Losses::default()
         };
         let text = losses.text();
         let squeezed: Vec<String> = text
@@ -587,7 +654,7 @@ mod tests {
 
     #[test]
     fn the_confirmation_names_a_failed_partition_and_its_loss() {
-        let mut failed = partition(1, PartitionState::Failed, -1);
+        let mut failed = partition(1, PartitionState::Failed);
         failed.error_message = Some("the logs differ".into());
         let mirror = DescribedMirror {
             topics: vec![topic("orders", vec![failed])],
@@ -595,8 +662,9 @@ mod tests {
         };
         let forecast = forecast();
         let losses = Losses {
-            rows: rows(&mirror, Some(&forecast), |_| true),
+            rows: rows(&mirror, Some(&forecast), &observations(), |_| true),
             forecast: Some(&forecast),
+            ..Losses::default()
         };
         let line = "orders, partition 1 is FAILED: a stop loses its missing records (5), also \
                     while the source answers; reason: the logs differ";
@@ -619,11 +687,43 @@ mod tests {
         };
         for (topic, within) in [("orders", false), ("quiet", true)] {
             let losses = Losses {
-                rows: rows(&mirror, Some(&forecast), |name| name == topic),
+                rows: rows(&mirror, Some(&forecast), &observations(), |name| {
+                    name == topic
+                }),
                 forecast: Some(&forecast),
+                ..Losses::default()
             };
             assert_eq!(losses.check_limits(&limits).is_ok(), within, "{topic}");
         }
+    }
+
+    #[test]
+    fn a_topic_in_use_without_a_copy_makes_the_total_unknown() {
+        let losses = Losses {
+            uncounted: vec!["invoices".to_owned()],
+            ..Losses::default()
+        };
+        let limits = LimitArgs {
+            max_loss: Some(u64::MAX),
+            max_lag: None,
+        };
+        assert!(losses.check_limits(&limits).is_err());
+        assert!(losses.text().contains("invoices"));
+    }
+
+    #[test]
+    fn a_process_that_has_observed_nothing_passes_no_limit_of_time() {
+        let mirror = mirror();
+        let losses = Losses {
+            rows: rows(&mirror, None, &Observations::new(), |_| true),
+            forecast: None,
+            ..Losses::default()
+        };
+        let limits = LimitArgs {
+            max_loss: None,
+            max_lag: Some(Duration::MAX),
+        };
+        assert!(losses.check_limits(&limits).is_err());
     }
 
     #[test]
@@ -642,13 +742,14 @@ mod tests {
             (false, None, None, true),
             (false, Some(u64::MAX), None, false),
             // Without a response of the source, the lag is still known.
-            (false, None, Some(2), true),
-            (false, None, Some(1), false),
+            (false, None, Some(60), true),
+            (false, None, Some(59), false),
         ] {
             let forecast = known.then_some(&forecast);
             let losses = Losses {
-                rows: rows(&mirror, forecast, |_| true),
+                rows: rows(&mirror, forecast, &observations(), |_| true),
                 forecast,
+                ..Losses::default()
             };
             let checked = losses.check_limits(&limits(max_loss, max_lag));
             assert_eq!(checked.is_ok(), within, "{known} {max_loss:?} {max_lag:?}");

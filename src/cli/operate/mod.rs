@@ -21,6 +21,7 @@ mod server;
 mod show;
 pub(crate) mod status;
 mod stop;
+mod stop_result;
 mod switch;
 pub(crate) mod target;
 mod topics;

@@ -291,6 +291,28 @@ impl Server {
         }
     }
 
+    /// Sends a call that older versions lack; `None` if the process does not know it. Fails if the
+    /// process refuses the request. `what` names the command or the mirror.
+    pub(super) async fn call_if_known<R: Request>(
+        &self,
+        what: &str,
+        request: &R,
+    ) -> Result<Option<R::Response>, OperateError>
+    where
+        R::Response: MirrorResponse,
+    {
+        let response = match self.call(request).await {
+            Err(OperateError::NotOurs { .. }) => return Ok(None),
+            response => response?,
+        };
+        if response.error_code() == ErrorCode::UNSUPPORTED_VERSION {
+            return Ok(None);
+        }
+
+        ensure_accepted(what, response.error_code(), response.error_message())?;
+        Ok(Some(response))
+    }
+
     fn request_error(&self, source: RequestError) -> OperateError {
         let server = self.address.clone();
         match source {

@@ -261,15 +261,16 @@ fn direction(verdict: &Verdict) -> String {
         Some(Severity::Wait) => "would have to wait".to_owned(),
         _ => format!("would work now: truemirror switch {flags}"),
     };
-    let failover = match verdict.lag {
+    let failover = match &verdict.loss {
         _ if verdict.destination.answers == Some(false) => "is not possible now".to_owned(),
-        _ if verdict.has(Code::Undecided) => "would leave topics behind".to_owned(),
-        Some(0) => "would lose no record now".to_owned(),
-        Some(lag) => format!(
-            "would lose at most {} now",
-            counted(lag.try_into().unwrap_or(usize::MAX), "record")
-        ),
-        None => format!("can lose the newest records: truemirror failover {flags}"),
+        Some(loss) if loss.most_records == Some(0) => "would lose no record now".to_owned(),
+        Some(loss) if verdict.source.answers == Some(false) => {
+            format!("would lose {}: truemirror failover {flags}", loss.text)
+        }
+        Some(loss) => format!("would lose {}", loss.text),
+        None => {
+            "would lose an unknown number of records (the process has an older version)".to_owned()
+        }
     };
 
     format!(

@@ -1,23 +1,31 @@
-//! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not check if
-//! the stop is allowed: the server does.
+//! `truemirror stop`: names the loss, asks for confirmation, sends the call and waits for its
+//! result. Must not check if the stop is allowed: the server does.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::sleep;
 use truemirror_domain::failover::forecast::Count;
-use truemirror_domain::reasons::Code;
-use truemirror_readiness::Finding;
-use truemirror_wire::mirror_rpc::DescribedMirror;
+use truemirror_domain::failover::source_liveness::RECORDS;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_terminal::output::to_json;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{AbandonSourceRequest, DescribedMirror};
 
 use super::arguments::StopFlags;
 use super::change::{Change, TopicCommand};
-use super::console::{confirm, eprint, print};
+use super::console::{Output, confirm, eprint, print};
+use super::findings::{Haste, StopVerdict};
 use super::forecast::{self, LimitArgs, halted};
-use super::server::OperateError;
+use super::server::{OperateError, Server, ServerArgs};
+use super::stop_result::{DEAD_SOURCE, Results};
 use super::target::Target;
 use super::topics::Resolved;
 use super::writable::until_writable;
 use super::{epochs, findings};
+use crate::exit;
 
 pub(super) const RESTART: &str =
     "Restart each client: a client that keeps running can lose writes or skip records.";
@@ -25,55 +33,103 @@ pub(super) const RESTART: &str =
 const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it \
                                has auto.offset.reset=earliest.";
 
-const DEAD_SOURCE: &str = "WARNING: the source does not answer. The copy can lack its newest \
-                           records, and can have a transaction in only some of its partitions. \
-                           Groups read some records again, and new groups have no offsets. Check \
-                           the results of exactly-once applications.\n";
-
 const LEFT_BEHIND: &str =
     "WARNING: truemirror status shows the records and topics that this stop leaves behind\n";
 
-/// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the
-/// source died now. True if no topic was refused.
+const NO_RESULT: &str =
+    "To learn which records stay at the source, repeat this command with --wait.\n";
+
+/// A command that has waited this long says how to end the wait.
+const SHORT_WAIT: Duration = Duration::from_secs(5);
+
+/// The response of the server to a stop.
+#[derive(Default)]
+struct Stopping {
+    all_accepted: bool,
+    /// The topics that are stopping or stopped, also by earlier commands.
+    topics: Vec<Arc<str>>,
+    /// The topics that the mirror has copied until this command.
+    ended_copies: Vec<Arc<str>>,
+    /// The process has not reached the source before the stop.
+    was_source_silent: bool,
+}
+
+impl Stopping {
+    /// For a command without a result, which would say whether the source has answered.
+    fn warn_of_silent_source(&self) -> Result<(), OperateError> {
+        if self.was_source_silent {
+            eprint(DEAD_SOURCE)?;
+        }
+        Ok(())
+    }
+}
+
+/// Stops topics, after a confirmation, and returns the exit code. A dry run also shows what a
+/// failover would lose if the source died now.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn stop(target: &Target, flags: &StopFlags) -> Result<bool, OperateError> {
+pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError> {
     let command = TopicCommand {
         raise_epochs: flags.raise_epochs,
+        output: if flags.json {
+            Output::Json
+        } else {
+            Output::Text
+        },
         ..TopicCommand::new(Change::Stop, target, &flags.change)
     };
     if !command.dry_run && !flags.yes && !io::stdin().is_terminal() {
         return Err(OperateError::NoConsent);
     }
 
-    let losses = command.request_losses().await;
-    eprint(&findings::warnings(&losses))?;
+    let limits = &flags.limits;
+    let haste = if has_limit(limits) {
+        Haste::Thorough
+    } else {
+        Haste::Urgent
+    };
+    let verdict = command.request_verdict(haste).await;
+    eprint(&findings::warnings(&verdict.losses))?;
 
-    let all_accepted = command.stop(flags).await?;
+    if command.dry_run {
+        let all_accepted = command.stop(flags, &verdict).await?.all_accepted;
+        if all_accepted {
+            command.check_forecast(limits, &verdict).await?;
+        }
+        return Ok(exit::of_success(all_accepted));
+    }
 
-    let may_leave_topics_behind = losses.iter().any(|loss| !loss.topics.is_empty());
-    if !command.dry_run && may_leave_topics_behind {
+    // A stop is one-way, so a limit must hold before it.
+    if has_limit(limits) {
+        command.check_forecast(limits, &verdict).await?;
+    }
+    let stopping = command.stop(flags, &verdict).await?;
+    if flags.abandon_source {
+        command.abandon_source(&stopping.topics).await?;
+    }
+
+    let mut exit_code = exit::DONE;
+    if flags.wait {
+        exit_code = Box::pin(command.wait(&stopping, flags)).await?;
+    } else if !stopping.topics.is_empty() {
+        stopping.warn_of_silent_source()?;
+        eprint(NO_RESULT)?;
+    }
+
+    if verdict.losses.iter().any(|loss| !loss.topics.is_empty()) {
         let text = if flags.wait {
-            findings::warnings(&command.request_losses().await)
+            findings::warnings(&command.request_verdict(Haste::Urgent).await.losses)
         } else {
             LEFT_BEHIND.to_owned()
         };
         eprint(&text)?;
     }
-
-    if all_accepted && command.dry_run {
-        command.check_forecast(&flags.limits).await?;
-
-        // A topic without a decided direction stays behind, so it exceeds every limit.
-        let undecided = losses.into_iter().rfind(|loss| loss.is(Code::Undecided));
-        if has_limit(&flags.limits)
-            && let Some(loss) = undecided
-        {
-            return Err(OperateError::AboveLimit(loss.text));
-        }
-    }
-    Ok(all_accepted)
+    Ok(if stopping.all_accepted {
+        exit_code
+    } else {
+        exit::FAILED
+    })
 }
 
 const fn has_limit(limits: &LimitArgs) -> bool {
@@ -94,13 +150,23 @@ fn warn_of_halted_topics(
 }
 
 impl TopicCommand<'_> {
-    async fn request_losses(&self) -> Vec<Finding> {
-        Box::pin(findings::of_stop(self.server, self.mirror, &self.selection)).await
+    async fn request_verdict(&self, haste: Haste) -> StopVerdict {
+        Box::pin(findings::of_stop(
+            self.server,
+            self.mirror,
+            &self.selection,
+            haste,
+        ))
+        .await
     }
 
-    /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds
-    /// the newest topics of the source.
-    async fn stop(&self, flags: &StopFlags) -> Result<bool, OperateError> {
+    /// Sends the stop. The server gets the patterns too: only it finds the newest topics of the
+    /// source.
+    async fn stop(
+        &self,
+        flags: &StopFlags,
+        verdict: &StopVerdict,
+    ) -> Result<Stopping, OperateError> {
         let (resolved, described) = self.resolve().await?;
         if self.raise_epochs && !self.dry_run {
             let text = Box::pin(epochs::warnings(self.server, self.mirror, &self.selection)).await;
@@ -111,7 +177,7 @@ impl TopicCommand<'_> {
             if flags.yes {
                 warn_of_halted_topics(described.as_ref(), &resolved)?;
             } else {
-                self.ask_for_consent(&resolved).await?;
+                self.ask_for_consent(&resolved, verdict).await?;
             }
         }
 
@@ -121,7 +187,11 @@ impl TopicCommand<'_> {
             .retain(|topic| !resolved.is_left_out(&topic.name));
         if outcome.is_empty() {
             self.print_nothing_to_do(&resolved)?;
-            return self.wait_if_asked(flags, resolved.left_out).await;
+            return Ok(Stopping {
+                all_accepted: true,
+                topics: resolved.left_out,
+                ..Stopping::default()
+            });
         }
 
         let all_accepted = self.print_outcome(&outcome)?;
@@ -129,26 +199,40 @@ impl TopicCommand<'_> {
             && let Some(message) = epochs::unconfirmed(&outcome.topics)
         {
             eprint(&message)?;
-            return Ok(false);
+            return Ok(Stopping::default());
         }
 
         outcome.topics.retain(|topic| topic.error_code.is_none());
         if !self.dry_run && !outcome.topics.is_empty() {
-            if described.is_some_and(|mirror| !mirror.source_reachable) {
-                eprint(DEAD_SOURCE)?;
-            }
             eprint(&format!("{RESTART}\n{UNCOPIED_GROUPS}\n"))?;
         }
 
-        let mut stopped = resolved.left_out;
-        stopped.extend(outcome.topics.into_iter().map(|topic| topic.name));
-        Ok(self.wait_if_asked(flags, stopped).await? && all_accepted)
+        let accepted: BTreeSet<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
+        let copied_states =
+            [PartitionState::Mirroring, PartitionState::Paused].map(PartitionState::number);
+        let described_topics = described.iter().flat_map(|mirror| &mirror.topics);
+        let ended_copies = described_topics
+            .filter(|topic| copied_states.contains(&topic.desired_state))
+            .filter_map(|topic| accepted.get(&topic.topic_name).cloned())
+            .collect();
+        let is_source_silent = described.is_some_and(|mirror| !mirror.source_reachable);
+
+        Ok(Stopping {
+            all_accepted,
+            was_source_silent: is_source_silent && !accepted.is_empty(),
+            topics: resolved.left_out.into_iter().chain(accepted).collect(),
+            ended_copies,
+        })
     }
 
     /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair
     /// records it.
-    async fn ask_for_consent(&self, resolved: &Resolved) -> Result<(), OperateError> {
-        let (mut topics, loss) = self.expected_loss(&resolved.topics).await;
+    async fn ask_for_consent(
+        &self,
+        resolved: &Resolved,
+        verdict: &StopVerdict,
+    ) -> Result<(), OperateError> {
+        let (mut topics, loss) = self.expected_loss(&resolved.topics, verdict).await;
         if topics.is_empty() {
             let accepted = self.send_dry_run(&[]).await?.topics.into_iter();
             topics.extend(accepted.map(|topic| topic.name));
@@ -167,25 +251,94 @@ impl TopicCommand<'_> {
         ))
     }
 
-    /// With `--wait`: true if the topics become writable in time. The stops of earlier commands
-    /// count too.
-    async fn wait_if_asked(
-        &self,
-        flags: &StopFlags,
-        topics: Vec<Arc<str>>,
-    ) -> Result<bool, OperateError> {
-        if !flags.wait || topics.is_empty() {
-            return Ok(true);
+    async fn abandon_source(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
+        let request = AbandonSourceRequest {
+            mirror_name: self.mirror.into(),
+            topics: topics.to_vec(),
+            is_forwarded: false,
+        };
+        let what = format!("mirror {}", self.mirror);
+        let server = Server::connect(self.server).await?;
+
+        match server.call_if_known(&what, &request).await? {
+            Some(_) => Ok(()),
+            None => Err(OperateError::Refused {
+                what,
+                code: ErrorCode::UNSUPPORTED_VERSION,
+                message: Some(
+                    "the stop goes on, but the process does not know --abandon-source".into(),
+                ),
+            }),
         }
-        Box::pin(until_writable(self.server, self.mirror, topics)).await
+    }
+
+    /// Waits until the topics are writable, prints the result, and returns the exit code.
+    async fn wait(&self, stopping: &Stopping, flags: &StopFlags) -> Result<u8, OperateError> {
+        let topics = &stopping.topics;
+        let is_writable = !topics.is_empty() && self.until_writable(topics, flags).await?;
+
+        let mut results = Results::default();
+        if is_writable {
+            results = Results::request(self.server, self.mirror, topics).await;
+            results.expect(&stopping.ended_copies);
+            self.output.say(&results.summary(self.mirror))?;
+            eprint(&results.warnings(self.mirror))?;
+        }
+        if results.source().is_none() {
+            stopping.warn_of_silent_source()?;
+        }
+        if flags.json {
+            print(&(to_json(&results.json(self.mirror, is_writable)) + "\n"))?;
+        }
+
+        if !is_writable {
+            return Ok(exit::FAILED);
+        }
+        match results.owed_above(flags.limits.max_loss) {
+            Some(text) => {
+                eprint(&format!("mirror {}: {text}\n", self.mirror))?;
+                Ok(exit::INCOMPLETE)
+            }
+            None => Ok(exit::DONE),
+        }
+    }
+
+    async fn until_writable(
+        &self,
+        topics: &[Arc<str>],
+        flags: &StopFlags,
+    ) -> Result<bool, OperateError> {
+        let server = ServerArgs {
+            timeout: flags.wait_limit.unwrap_or(self.server.timeout),
+            ..self.server.clone()
+        };
+        let mut waiting = Box::pin(until_writable(&server, self.mirror, topics, self.output));
+        tokio::select! {
+            biased;
+            is_writable = &mut waiting => return is_writable,
+            () = sleep(SHORT_WAIT), if !flags.abandon_source => {}
+        }
+
+        eprint(&format!(
+            "mirror {}: waiting. A source that has answered during this stop may be away for {}. \
+             To go on at once without its last records, repeat this command with \
+             --abandon-source.\n",
+            self.mirror,
+            humantime::format_duration(RECORDS)
+        ))?;
+        waiting.await
     }
 
     /// The `known` topics with the newest topics of the source, and a summary of their loss.
-    async fn expected_loss(&self, known: &[Arc<str>]) -> (Vec<Arc<str>>, String) {
+    async fn expected_loss(
+        &self,
+        known: &[Arc<str>],
+        verdict: &StopVerdict,
+    ) -> (Vec<Arc<str>>, String) {
         let mut topics = known.to_vec();
         let loss = match forecast::fetch(self.server, self.mirror, &self.selection).await {
             Ok(forecast) => {
-                let losses = forecast.losses(&self.selection);
+                let losses = forecast.losses(&self.selection, verdict);
                 topics.extend(losses.topics().cloned());
                 losses.summary()
             }
@@ -199,29 +352,34 @@ impl TopicCommand<'_> {
 
     /// Prints what a failover would lose if the source died now. Fails if the loss exceeds
     /// `limits`.
-    async fn check_forecast(&self, limits: &LimitArgs) -> Result<(), OperateError> {
-        if self.raise_epochs {
+    async fn check_forecast(
+        &self,
+        limits: &LimitArgs,
+        verdict: &StopVerdict,
+    ) -> Result<(), OperateError> {
+        if self.raise_epochs && self.dry_run {
             let text = Box::pin(epochs::forecast(self.server, self.mirror, &self.selection)).await;
             print(&text)?;
         }
 
+        let mut unknown = verdict.doubt.clone();
         match forecast::fetch(self.server, self.mirror, &self.selection).await {
             Ok(forecast) => {
-                let losses = forecast.losses(&self.selection);
-                print(&losses.text())?;
-                losses.check_limits(limits)
+                let losses = forecast.losses(&self.selection, verdict);
+                self.output.say(&losses.text())?;
+                losses.check_limits(limits)?;
             }
             Err(reason) => {
                 // The exit code has the result if standard error is closed.
-                let line = format!("no forecast of a failover: {reason}\n");
-                eprint(&line).ok();
-
-                // Without a forecast, every limit counts as exceeded.
-                if has_limit(limits) {
-                    return Err(OperateError::AboveLimit("the loss is unknown".to_owned()));
-                }
-                Ok(())
+                eprint(&format!("no forecast of a failover: {reason}\n")).ok();
+                unknown = Some("the loss is unknown".to_owned());
             }
+        }
+
+        // A loss that nobody has counted exceeds every limit.
+        match unknown {
+            Some(reason) if has_limit(limits) => Err(OperateError::AboveLimit(reason)),
+            _ => Ok(()),
         }
     }
 }

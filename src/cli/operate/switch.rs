@@ -1,5 +1,6 @@
-//! `truemirror switch`: checks the verdict, asks for confirmation and begins the switch. Must not
-//! do a step: the mirror's coordinator does, and `follow` prints it.
+//! `truemirror switch`: shows the verdict, asks for confirmation and begins the switch. The daemon
+//! enforces the verdict again when the switch begins. Must not do a step: the mirror's coordinator
+//! does, and `follow` prints it.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -7,19 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_readiness::{Finding, Severity};
+use truemirror_readiness::{Finding, Severity, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{MirrorResponse, StopMirrorTopicsRequest};
+use truemirror_wire::mirror_rpc::{BeginSwitchRequest, MirrorResponse, StopMirrorTopicsRequest};
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::arguments::SwitchFlags;
-use super::console::{confirm, eprint, print};
+use super::console::{Output, confirm, eprint, print};
 use super::epochs;
-use super::findings::{self, CLUSTER_TIMEOUT, SwitchVerdict};
+use super::findings::{self, CLUSTER_TIMEOUT};
 use super::follow::follow;
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 use super::target::Target;
@@ -52,7 +52,10 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
     let mut ended_at = None;
     loop {
         let verdict = findings::of_switch(command.server, command.mirror, &command.selection);
-        let verdict = Box::pin(verdict).await?;
+        let mut verdict = Box::pin(verdict).await?;
+        if flags.ignore_rights {
+            verdict.ignore_rights();
+        }
         if !verdict.switch_runs {
             return command.begin(verdict).await;
         }
@@ -83,7 +86,26 @@ const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
 }
 
-/// What the server is asked to do.
+/// The request for a process of an older version, which only this command guards. Its topics stand
+/// only in the field of the switch, so a process that does not know switches stops nothing.
+async fn send_as_stop(
+    server: &Server,
+    what: &str,
+    request: BeginSwitchRequest,
+) -> Result<SwitchResult, OperateError> {
+    let request = StopMirrorTopicsRequest {
+        mirror_name: request.mirror_name,
+        dry_run: request.dry_run,
+        switch: request.options,
+        ..StopMirrorTopicsRequest::default()
+    };
+    let response = server.call(&request).await?;
+
+    ensure_accepted(what, response.error_code, response.error_message())?;
+    Ok(response.switch)
+}
+
+/// The two requests of the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Request {
     DryRun,
@@ -159,10 +181,7 @@ impl SwitchCommand<'_> {
         findings: Vec<Finding>,
         is_source_active: bool,
     ) -> Result<bool, OperateError> {
-        let is_obstacle = |finding: &Finding| {
-            let is_waived = self.flags.ignore_rights && finding.is(Code::RightsMissing);
-            finding.severity == Severity::Obstacle && !is_waived
-        };
+        let is_obstacle = |finding: &Finding| finding.severity == Severity::Obstacle;
         let (obstacles, warnings): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_obstacle);
         eprint(&findings::warnings(&warnings))?;
         if obstacles.is_empty() {
@@ -209,7 +228,7 @@ impl SwitchCommand<'_> {
         if self.flags.dry_run {
             return Ok(true);
         }
-        until_writable(self.server, mirror, result.stopped).await
+        until_writable(self.server, mirror, &result.stopped, Output::Text).await
     }
 
     /// Names the switch that runs now, and follows it unless the command is a dry run.
@@ -259,8 +278,6 @@ impl SwitchCommand<'_> {
         Ok(false)
     }
 
-    /// The request is that of a stop, but its topics stand only in the field of the switch. A
-    /// process that does not know switches therefore stops nothing.
     async fn send(&self, kind: Request) -> Result<SwitchResult, OperateError> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
@@ -269,22 +286,24 @@ impl SwitchCommand<'_> {
             raise_epochs: self.flags.raise_epochs,
             timeout: self.server.timeout,
         };
-        let request = StopMirrorTopicsRequest {
+        let request = BeginSwitchRequest {
             mirror_name: self.mirror.into(),
+            options: SwitchOptionsFields::of(&options),
             dry_run: kind == Request::DryRun,
-            switch: SwitchOptionsFields::of(&options),
-            ..StopMirrorTopicsRequest::default()
+            ignore_rights: self.flags.ignore_rights,
+            is_forwarded: false,
         };
         let listener = ServerArgs {
             timeout: CALL_TIMEOUT,
             ..self.server.clone()
         };
-        let response = Server::connect(&listener).await?.call(&request).await?;
+        let server = Server::connect(&listener).await?;
 
         let what = format!("mirror {}", self.mirror);
-        ensure_accepted(&what, response.error_code, response.error_message())?;
-
-        let result = response.switch;
+        let result = match server.call_if_known(&what, &request).await? {
+            Some(response) => response.switch,
+            None => send_as_stop(&server, &what, request).await?,
+        };
         if result.id < 0 {
             return Err(OperateError::Refused {
                 what,

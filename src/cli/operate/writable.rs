@@ -9,7 +9,7 @@ use truemirror_readiness::Depth;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic};
 
-use super::console::{eprint, print};
+use super::console::{Output, eprint};
 use super::findings::request_report;
 use super::members::{find_mirror, gather};
 use super::server::{OperateError, ServerArgs};
@@ -73,8 +73,10 @@ async fn request_obstacle(
 pub(super) async fn until_writable(
     server: &ServerArgs,
     mirror: &str,
-    mut topics: Vec<Arc<str>>,
+    topics: &[Arc<str>],
+    output: Output,
 ) -> Result<bool, OperateError> {
+    let mut topics = topics.to_vec();
     topics.sort();
     topics.dedup();
 
@@ -83,7 +85,7 @@ pub(super) async fn until_writable(
         let reason = match request_obstacle(server, mirror, &topics).await {
             Ok(None) => {
                 let writable = counted(topics.len(), "topic");
-                print(&format!("mirror {mirror}: {writable} writable\n"))?;
+                output.say(&format!("mirror {mirror}: {writable} writable\n"))?;
                 return Ok(true);
             }
             Ok(Some(reason)) => reason,

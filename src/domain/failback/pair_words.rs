@@ -81,8 +81,9 @@ impl Names {
         })
     }
 
-    /// Why the mirror does not copy `topics`, which is a name or a placeholder.
-    pub fn reason(&self, reason: WaitCause, topics: &str) -> String {
+    /// Why the mirror does not copy a topic. `start` says how to start it at one of the two
+    /// mirrors, such as "run truemirror start ...".
+    pub fn reason(&self, reason: WaitCause, start: impl Fn(&Arc<str>) -> String) -> String {
         let Self {
             mirror,
             pair,
@@ -90,7 +91,6 @@ impl Names {
             destination,
             ..
         } = self;
-        let start = |mirror: &str| format!("truemirror start --mirror {mirror} --topics {topics}");
 
         match reason {
             WaitCause::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
@@ -110,22 +110,22 @@ impl Names {
             }
             WaitCause::Conflict => format!(
                 "{source} and {destination} have both taken over, so both stay writable; {}",
-                self.choice(topics)
+                self.choice(start)
             ),
             WaitCause::Undecided => format!(
                 "both clusters have the topic, and no record says whose turn it is; if clients \
-                 use {source}, run {}, else {}",
+                 use {source}, {}, else {}",
                 start(mirror),
                 start(pair)
             ),
             WaitCause::Deleted => format!(
                 "the topic was deleted at {destination}, and truemirror does not create it from \
-                 its copy; delete the copy, or run {}",
+                 its copy; delete the copy, or {}",
                 start(mirror)
             ),
             WaitCause::OnlyAtStandby => format!(
                 "only {source} has the topic, and no command has sent its clients there; if they \
-                 use {source}, run {}, else delete it",
+                 use {source}, {}, else delete it",
                 start(mirror)
             ),
             WaitCause::Empty => format!(
@@ -135,20 +135,15 @@ impl Names {
         }
     }
 
-    /// The command that ends a conflict about `topics`.
-    pub fn choice(&self, topics: &str) -> String {
-        let Self {
-            mirror,
-            pair,
-            source,
-            destination,
-            ..
-        } = self;
+    /// The commands that end a conflict. `start` is that of [`Self::reason`].
+    pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> String {
         format!(
-            "move all clients to one cluster. To keep {source}, run truemirror start --mirror \
-             {mirror} --topics {topics}; to keep {destination}, run truemirror start --mirror \
-             {pair} --topics {topics}. The command first shows the records that it removes from \
-             the other cluster"
+            "move all clients to one cluster. To keep {}, {}; to keep {}, {}. The command first \
+             shows the records that it removes from the other cluster",
+            self.source,
+            start(&self.mirror),
+            self.destination,
+            start(&self.pair)
         )
     }
 
@@ -168,7 +163,12 @@ impl Names {
         Some(format!("{fault}; {remedy}"))
     }
 
-    pub fn status(&self, plan: &Plan) -> PairStatus {
+    /// `start` says how to start some topics at one of the two mirrors.
+    pub fn status(
+        &self,
+        plan: &Plan,
+        start: impl Fn(&Arc<str>, &[Arc<str>]) -> String,
+    ) -> PairStatus {
         let TopicLists {
             at_source,
             at_destination,
@@ -194,10 +194,8 @@ impl Names {
             ));
         }
         for (reason, names) in &waiting {
-            let reason = match names.as_slice() {
-                [name] => self.reason(*reason, name),
-                _ => self.reason(*reason, "TOPIC"),
-            };
+            let named = names.get(..NAMED).unwrap_or(names);
+            let reason = self.reason(*reason, |mirror| start(mirror, named));
             summary.push_str(&format!(
                 " Neither mirror copies {}: {reason}.",
                 abridged(names, NAMED)
@@ -357,14 +355,18 @@ mod tests {
             let undecided = undecided
                 .iter()
                 .map(|name| (Arc::from(*name), facts(&written, &written)));
-            names.status(&plan(&Snapshot {
+            let plan = plan(&Snapshot {
                 link: Link::Mutual,
                 topics: copied.chain(undecided).collect(),
                 source_commands: None,
                 destination_commands: None,
                 first_active: Direction::Open,
                 is_switching_all: false,
-            }))
+            });
+            names.status(&plan, |mirror, topics| {
+                let topics = topics.join(",");
+                format!("run truemirror start --mirror {mirror} --topics {topics}")
+            })
         };
         let standby = status(&[("a", false)], &[]);
         assert_eq!(

@@ -56,14 +56,23 @@ pub struct Wait {
     pub unheard: Option<Duration>,
     /// Listings of the source that have failed in a row since the stop.
     pub failed_listings: u32,
+    /// The source has answered the command, before this process saw the stop.
+    pub has_answered_command: bool,
+    /// An operator has ended the wait for the source.
+    pub is_abandoned: bool,
 }
 
 impl Wait {
     /// Why the stop must go on without the new partitions; `None` while it waits. A single failed
-    /// request proves nothing.
+    /// request proves nothing, and a source that has answered during the stop gets the full wait.
     pub fn is_over(self) -> Option<&'static str> {
-        let silent_for = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
-        if silent_for > SILENT || (self.failed_listings > 1 && silent_for > UNHEARD) {
+        let unheard = self.unheard.unwrap_or(Duration::MAX);
+        let has_answered = self.has_answered_command || unheard < self.lasted;
+        let is_silent = self.lasted > SILENT || (self.failed_listings > 1 && self.lasted > UNHEARD);
+
+        if self.is_abandoned {
+            Some("an operator has ended the wait")
+        } else if is_silent && !has_answered {
             Some("the source does not answer")
         } else if self.lasted > RECORDS {
             Some("the partitions did not become MIRRORING within a minute")
@@ -106,6 +115,7 @@ mod tests {
             (2, Some(0), 2, false),
             (9, Some(600), 0, false),
             (11, Some(600), 0, true),
+            (30, Some(20), 9, false),
             (59, Some(0), 0, false),
             (61, Some(0), 0, true),
         ] {
@@ -113,8 +123,22 @@ mod tests {
                 lasted: Duration::from_secs(lasted),
                 unheard: unheard.map(Duration::from_secs),
                 failed_listings,
+                has_answered_command: false,
+                is_abandoned: false,
             };
             assert_eq!(wait.is_over().is_some(), is_over, "{wait:?}");
+
+            let answered = Wait {
+                has_answered_command: true,
+                ..wait
+            };
+            assert_eq!(answered.is_over().is_some(), lasted > 60, "{wait:?}");
+
+            let abandoned = Wait {
+                is_abandoned: true,
+                ..wait
+            };
+            assert!(abandoned.is_over().is_some(), "{wait:?}");
         }
     }
 }

@@ -16,7 +16,7 @@ pub struct Forecast {
     /// When it was made, in milliseconds since 1970.
     pub at_ms: i64,
     /// The partitions that are not stopped. A partition whose logs are unknown has no entry here.
-    pub partitions: BTreeMap<TopicPartition, Loss>,
+    pub partitions: BTreeMap<TopicPartition, Uncopied>,
     /// The consumer groups that would read records again, or why they are unknown.
     pub groups: Result<Vec<Repeat>, String>,
     /// How long a broker of the source may hold back the response to a fetch.
@@ -57,7 +57,7 @@ impl StopTime {
 
 /// The records of one partition that only the source has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Loss {
+pub struct Uncopied {
     /// Records that consumers of the source see, or will see when the open transactions before them
     /// end.
     pub records: Count,
@@ -243,7 +243,7 @@ impl Tail {
     }
 
     /// The result at the high watermark. Transactions without an end are open.
-    pub fn end(self) -> Loss {
+    pub fn end(self) -> Uncopied {
         let mut transactions: Vec<UncommittedTransaction> = self
             .undecided
             .into_iter()
@@ -255,7 +255,7 @@ impl Tail {
             .collect();
         transactions.sort_by_key(|transaction| transaction.start_offset);
 
-        Loss {
+        Uncopied {
             records: Count::exactly(self.records),
             waiting_since_ms: self.waiting_since_ms,
             open: Some(transactions),

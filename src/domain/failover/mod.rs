@@ -1,10 +1,14 @@
-//! The decisions of `stop`: new partitions, a dead source, and the forecast of the loss. Must not
-//! send requests.
+//! The decisions of `stop`: new partitions, a dead source, and the loss before and after it. Must
+//! not send requests.
 
 pub mod additions;
+pub mod agreement;
 pub mod epochs;
 pub mod forecast;
 pub mod forgotten_producers;
+pub mod loss;
+pub mod observation;
 pub mod rights;
 pub mod source_liveness;
+pub mod stop_result;
 pub mod switch;

@@ -10,7 +10,8 @@ pub const REFUSED: Duration = Duration::from_millis(500);
 /// records must not be lost.
 pub const SILENT: Duration = Duration::from_secs(10);
 
-/// A living source has this long to name a leader for the partition, or to send its records.
+/// A source that has answered during the stop has this long to answer again, to name a leader for
+/// the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
 /// The report for the verdict of a `stop` command waits this long for the source.
@@ -30,10 +31,21 @@ pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: 
     has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
 }
 
+/// The evidence of a stop that the source lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastSign {
+    /// A broker has answered during this stop. A load balancer that restarts refuses connections
+    /// for seconds, and a stop is one-way, so such a source gets the full wait.
+    DuringStop,
+    BeforeStop,
+    /// The source [is known to be dead](is_known_dead), so its silence before the stop counts too.
+    KnownDead,
+}
+
 /// How long the source has been silent, after a question about the partition has got no response.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {
-    /// The partition's leader refuses connections.
+    /// The partition's leader refuses connections, and no other broker may accept one.
     pub refused: bool,
     /// Time since the source last answered for the partition, at most since the stop began.
     pub partition: Duration,
@@ -44,20 +56,27 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// True if the stop must go on without the source. One dead broker is not enough: its
-    /// partitions get another leader.
+    /// True if a stop must go on without a source that has not answered it. One dead broker is not
+    /// enough: its partitions get another leader.
     pub fn is_gone(&self) -> bool {
         let is_cluster_gone = self
             .cluster
             .is_some_and(|silent_for| silent_for.min(self.partition) > self.silence_limit());
-        is_cluster_gone || self.partition > self.long_poll + RECORDS
+        is_cluster_gone || self.has_had_full_wait()
     }
 
-    /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop
-    /// counts too.
+    /// True if the stop must go on without the source.
     #[doc(hidden)]
-    pub fn is_still_gone(&self) -> bool {
-        self.cluster > Some(self.silence_limit()) || self.is_gone()
+    pub fn ends_wait(&self, last_sign: LastSign) -> bool {
+        match last_sign {
+            LastSign::DuringStop => self.has_had_full_wait(),
+            LastSign::BeforeStop => self.is_gone(),
+            LastSign::KnownDead => self.cluster > Some(self.silence_limit()) || self.is_gone(),
+        }
+    }
+
+    fn has_had_full_wait(&self) -> bool {
+        self.partition > self.long_poll + RECORDS
     }
 
     fn silence_limit(&self) -> Duration {
@@ -94,7 +113,10 @@ mod tests {
                 cluster: cluster.map(seconds),
                 long_poll: Duration::from_millis(500),
             };
-            assert_eq!(silence.is_gone(), gone, "{silence:?}");
+            assert_eq!(silence.ends_wait(LastSign::BeforeStop), gone, "{silence:?}");
+
+            let ends_full_wait = silence.ends_wait(LastSign::DuringStop);
+            assert_eq!(ends_full_wait, partition > 60, "{silence:?}");
         }
     }
 }

@@ -206,6 +206,8 @@ pub enum Shortfall {
     NeverMirroring,
     /// The source did not send the offsets behind its last stable offset.
     Undecided,
-    /// An error or a state, as a message.
+    /// The partition was PAUSED or FAILED before the stop, as this message says.
+    Halted(String),
+    /// An error or another state, as a message.
     Other(String),
 }

@@ -633,12 +633,17 @@ impl<T: TimePoint> Lifecycle<T> {
         let recorded = now.recorded.value();
         match (self.state.failure(), recorded.previous_state) {
             (Some(failure), _) => {
-                Shortfall::Other(format!("the partition was FAILED: {}", failure.reason))
+                Shortfall::Halted(format!("the partition was FAILED: {}", failure.reason))
             }
             (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
             (None, _) if recorded.fill_stage == FillStage::Prefix => {
                 Shortfall::Other("the partition was filling a gap".to_owned())
             }
+            (
+                None,
+                before
+                @ (PartitionState::Pausing | PartitionState::Paused | PartitionState::Failed),
+            ) => Shortfall::Halted(format!("the partition was {before}")),
             (None, before) => Shortfall::Other(format!("the partition was {before}")),
         }
     }

@@ -8,6 +8,7 @@ use super::{Draft, Shard};
 use crate::state_topic::beginning::Beginning;
 use crate::state_topic::late_start::Start;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
+use crate::state_topic::selection::SelectionNote;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{GroupKey, StateKey};
 
@@ -82,6 +83,14 @@ impl Draft<'_> {
         self.set_note(mirror, &began.topic, Note::Began(start));
     }
 
+    #[doc(hidden)]
+    pub fn note_selection(&mut self, mirror: &Arc<str>, selection: SelectionNote) {
+        // Nothing would remove the notes of a mirror that has no record.
+        if self.mirror(mirror).is_some_and(|record| !record.deleting) {
+            self.set_note(mirror, &Arc::default(), Note::Selection(selection));
+        }
+    }
+
     /// True while the coordinators remove the records of the topic. A change of them would be lost.
     pub(super) fn has_ended(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         self.note(&NoteKind::Ended.of(mirror, topic)).is_some()
@@ -99,7 +108,7 @@ impl Draft<'_> {
     ///
     /// A stop ends the turn. A permission to repair, or an operator's choice of a side, must not
     /// hold for the next turn, before which clients may write. A start begins another copy, so the
-    /// progress of the last one and its acknowledgement say nothing about it.
+    /// progress of the last one, its stop and its acknowledgement say nothing about it.
     pub(super) fn outdate_notes(
         &mut self,
         mirror: &Arc<str>,
@@ -118,6 +127,7 @@ impl Draft<'_> {
                 NoteKind::FenceRemoved,
                 NoteKind::FirstEnds,
                 NoteKind::Acknowledged,
+                NoteKind::Stop,
             ]
         };
 

@@ -8,6 +8,8 @@ use super::beginning::OldEnds;
 use super::compaction::Compaction;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
+use super::selection::SelectionNote;
+use super::stop::StopNote;
 use crate::access::quotas::QuotaValue;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind.
@@ -41,6 +43,10 @@ pub enum Note {
     Quota(QuotaValue),
     /// The topic is or was compacted.
     Compacted(Compaction),
+    /// The last stop of the topic, until a start or until an operator acknowledges its shortfall.
+    Stop(StopNote),
+    /// The topics that a mirror of a pair selects. The key has no topic.
+    Selection(SelectionNote),
 }
 
 impl Note {
@@ -58,6 +64,8 @@ impl Note {
             Self::Chosen => NoteKind::Chosen,
             Self::Quota(_) => NoteKind::Quota,
             Self::Compacted(_) => NoteKind::Compacted,
+            Self::Stop(_) => NoteKind::Stop,
+            Self::Selection(_) => NoteKind::Selection,
         }
     }
 
@@ -90,6 +98,13 @@ impl Note {
         }
     }
 
+    pub const fn stop(&self) -> Option<&StopNote> {
+        match self {
+            Self::Stop(stop) => Some(stop),
+            _ => None,
+        }
+    }
+
     pub const fn compaction(&self) -> Option<&Compaction> {
         match self {
             Self::Compacted(compaction) => Some(compaction),
@@ -114,6 +129,8 @@ pub enum NoteKind {
     Chosen,
     Quota,
     Compacted,
+    Stop,
+    Selection,
 }
 
 impl NoteKind {

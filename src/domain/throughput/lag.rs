@@ -54,9 +54,55 @@ impl<T: Copy + Ord> UpToDate<T> {
     }
 }
 
+/// The last time at which the copy was seen to have every offset of the source. Unlike
+/// [`UpToDate`], it assumes nothing about the time before its first measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Completeness<T>(UpToDate<Option<T>>);
+
+impl<T: Copy + Ord> Default for Completeness<T> {
+    fn default() -> Self {
+        Self(UpToDate::new(None))
+    }
+}
+
+impl<T: Copy + Ord> Completeness<T> {
+    pub fn at(&self) -> Option<T> {
+        self.0.at()
+    }
+
+    /// Adds a measurement: the source had `source_high_watermark` at `heard_at`, and the
+    /// destination has `destination_high_watermark` now.
+    pub fn look(
+        &mut self,
+        heard_at: T,
+        source_high_watermark: i64,
+        destination_high_watermark: i64,
+    ) {
+        self.0.look(
+            Some(heard_at),
+            source_high_watermark,
+            destination_high_watermark,
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_owner_knows_no_time_until_the_copy_has_reached_an_end_that_it_saw() {
+        let mut completeness = Completeness::default();
+        for (heard_at, source_end, copy_end, expected) in [
+            (1, 100, 40, None),
+            (2, 120, 99, None),
+            (3, 130, 100, Some(1)),
+            (4, 130, 130, Some(4)),
+        ] {
+            completeness.look(heard_at, source_end, copy_end);
+            assert_eq!(completeness.at(), expected, "at {heard_at}");
+        }
+    }
 
     #[test]
     fn a_lag_is_as_old_as_the_first_missing_record() {

@@ -1,6 +1,7 @@
 //! Lists the topics and partitions of a switch as the source has them now. Must not judge their
 //! recorded states: `states` does.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_config::NamePatterns;
@@ -162,7 +163,7 @@ impl Switcher {
                 _ => continue,
             };
             if matcher.matches(&name) && source.topics.contains_key(&name) {
-                let reason = pairing.names.reason(reason, &name);
+                let reason = pairing.reason(reason, from_ref(&name));
                 let reason = Reason::new(code, format!("topic {name}: {reason}"));
                 return Err(Event::Obstacle(reason_text::encode(&reason)));
             }

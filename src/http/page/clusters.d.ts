@@ -8,6 +8,7 @@ type Verdict = {
   source: Cluster;
   destination: Cluster;
   lag: number | null;
+  loss: { text: string } | null;
   copied: number | null;
   processes: unknown[] | null;
   findings: { severity: string; code: string; text: string; remedy: string }[];

@@ -1,6 +1,6 @@
 // Draws the clusters of each mirror or pair, and finds the worst news, from the verdicts on readiness. Must not ask for data.
 
-/* exported findingsOf, pictures, withRates, worstNews */
+/* exported findingsOf, lossInWords, pictures, withRates, worstNews */
 /* global count, element, groupsOf, isKnown, listInWords, plural */
 
 /** True if a switch would use this mirror. @param {Verdict} verdict */
@@ -47,6 +47,18 @@ function pictures(verdicts) {
     const flows = hasConflict ? "conflict" : copying.length ? copying.map((one) => arrow(one, left)) : "stopped";
     return element("div", { class: "clusters" }, box(left), element("div", { class: "flows" }, flows), box(right));
   });
+}
+
+/** The loss of a failover now, in a sentence for each mirror that copies. @param {Verdict[]} verdicts */
+function lossInWords(verdicts) {
+  if (!verdicts.length) return "The loss of a failover is not known yet.";
+  const copying = verdicts.filter(leads);
+  const sentences = copying.map(({ source, loss }) => {
+    const name = copying.length > 1 ? source.name : "the source";
+    const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} died now`;
+    return `${when}, ${loss?.text ?? "an unknown number of records"} would be missing.`;
+  });
+  return sentences.join(" ");
 }
 
 /** The page has its own entries for these findings of its mirrors. */

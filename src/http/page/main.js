@@ -48,7 +48,7 @@ function render() {
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
   const obstacles = [...obstaclesOf(status, all, now, remedies, verdicts), ...findingsOf(verdicts)];
-  const isWell = !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
+  const isWell = verdicts.length > 0 && !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
     && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
   const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);
   document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
@@ -56,7 +56,7 @@ function render() {
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("news"), worstNews(verdicts, all, obstacles.length));
   show(at("clusters"), pictures(verdicts));
-  show(at("headline"), headline(all, status));
+  show(at("headline"), headline(all, status, verdicts));
   const server = serverOf(status);
   show(at("notes"), notes(all, server));
   show(at("to-do"), toDo(all, obstacles, remedies, server));

@@ -1,10 +1,10 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
 /** The line below the picture: forgotten producers, the active cluster of each pair, whether it mirrors, and the loss of a failover now. */
-function headline(partitions, status) {
+function headline(partitions, status, verdicts) {
   const pairs = status.mirrors.map(({ pair }) => pair?.summary);
   const copying = standsBy(status) ? "" : mirrorsInWords(partitions);
-  return [lateWritesInWords(status), ...pairs, copying, lossInWords(partitions)].filter(Boolean).join(" ");
+  return [lateWritesInWords(status), ...pairs, copying, lossInWords(verdicts)].filter(Boolean).join(" ");
 }
 
 /** Figures that this line leaves out. */

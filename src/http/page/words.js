@@ -127,21 +127,6 @@ function lateWritesInWords(status) {
   return `Topic ${first.topic}: ${first.reason}${others.length ? `; ${plural(others.length, "more topic")} like it` : ""}.`;
 }
 
-/** The loss of a failover now, in a sentence. */
-function lossInWords(partitions) {
-  const lag = lagOf(partitions);
-  if (!lag.partitions) return "";
-  const isGone = partitions.some((one) => one.state !== "STOPPED" && !one.sourceAnswers);
-  const when = isGone ? "If you failed over now" : "If the source died now";
-  // Nobody can count the records of a silent source, but the age of the copy is known.
-  const isAgeKnown = partitions.every((one) => one.state === "STOPPED" || ((one.mirrors || isStalled(one)) && isKnown(one.lag_seconds)));
-  const least = lag.records ? ` (at least ${count(lag.records)})` : "";
-  if (isGone && isAgeKnown) return `${when}, records written in the last ${duration(lag.seconds)} would be missing${least}.`;
-  if (lag.isMinimum && !lag.records) return `${when}, an unknown number of records would be missing.`;
-  if (!lag.records) return `${when}, no record would be missing.`;
-  return `${when}, ${lagWithTime(lag)} would be missing.`;
-}
-
 /** Words for a state without a reason. */
 const WAITS = {
   UNKNOWN: "nothing is known of it yet",

@@ -79,6 +79,12 @@ impl Contact {
         self.seen().last_answer = Some(Instant::now());
     }
 
+    /// Notes that another process has seen a broker live, and has got no response either.
+    #[doc(hidden)]
+    pub fn hindered_elsewhere(&self) {
+        self.sign_of_life.note(Instant::now());
+    }
+
     /// Notes that no broker of the cluster could be reached. Logs only the first failure after a
     /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
@@ -109,11 +115,15 @@ impl Contact {
         }
     }
 
-    /// The time since a request of a caller got its response. Unlike `since_last_answer`, it grows
-    /// while a living cluster admits no login.
+    /// The same, but only the response to a request counts as an answer. Its time grows while a
+    /// living cluster admits no login, which monitoring must see.
     #[doc(hidden)]
-    pub fn since_last_response(&self) -> Option<Duration> {
-        self.seen().last_answer.map(|at| at.elapsed())
+    pub fn view_of_responses(&self) -> ContactView {
+        let since_last_answer = self.seen().last_answer.map(|at| at.elapsed());
+        ContactView {
+            since_last_answer,
+            ..self.view()
+        }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use truemirror_cli::exit;
 use truemirror_cli::operate::{
     self, ChangeFlags, DescribeFlags, LimitArgs, OperateError, RemovalFlags, StopFlags,
     SwitchFlags, Target, TopicArgs, duration, topic_pattern,
@@ -275,7 +276,7 @@ pub async fn recover_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool
     operate::recover(&args.of.target(), &args.flags(), flags).await
 }
 
-/// Stops topics, after a confirmation. True if no topic was refused.
+/// Stops topics, after a confirmation. True if no topic was refused, and no copy is incomplete.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -285,9 +286,13 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
         yes: args.yes,
         raise_epochs: args.raise_epochs,
         wait: args.wait,
+        wait_limit: None,
+        abandon_source: false,
+        json: false,
         limits: args.limits,
     };
-    operate::stop(&args.change.of.target(), &flags).await
+    let exit_code = operate::stop(&args.change.of.target(), &flags).await?;
+    Ok(exit_code == exit::DONE)
 }
 
 /// Switches topics to the destination. True if it is writable, or if a dry run finds no obstacle.

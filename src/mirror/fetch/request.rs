@@ -146,7 +146,8 @@ impl Request {
 /// Tries all brokers of a cluster that has been silent for longer than `max_silence`. Operators and
 /// a stop then know of a dead source before the next listing of its topics.
 async fn check_reachable(cluster: &Cluster, contact: &Contact, max_silence: Duration) {
-    if contact.view().reachable && contact.since_last_response() > Some(max_silence) {
+    let responses = contact.view_of_responses();
+    if responses.reachable && responses.since_last_answer > Some(max_silence) {
         match cluster.refresh(Topics::Named(Vec::new())).await {
             Ok(_) => contact.answered(),
             Err(error) => contact.failed(&error),

@@ -9,6 +9,7 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::throughput::lag::Completeness;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
 use truemirror_verify::alignment::EqualLogs;
@@ -140,12 +141,18 @@ impl Partition {
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
-    /// Notes that the destination has the offsets below `end`.
-    pub(super) fn note_end(&mut self, end: i64) {
+    /// Notes that the destination has the offsets below `end`. True if the last of them has another
+    /// leader epoch of the source than the offsets before.
+    pub(super) fn note_end(&mut self, end: i64) -> bool {
         if self.undecided().is_some() || self.is_fencing() {
             self.own_turn.finish();
         }
+
+        let ids = self.ids();
+        let epoch_of = |turn: &OwnTurn| turn.round(ids).map(|turn| turn.source_epoch);
+        let earlier_epoch = epoch_of(&self.own_turn);
         self.own_turn.acknowledged(end, self.queue.cursor_epoch());
+        epoch_of(&self.own_turn) != earlier_epoch
     }
 
     /// Adds the mirror's turn to a write of the partition's state.
@@ -154,6 +161,8 @@ impl Partition {
         if write.state == Some(PartitionState::LogTruncation) {
             self.own_turn = OwnTurn::default();
             self.source_ends_at = None;
+            self.stop_account = None;
+            self.completeness = Completeness::default();
         }
         if let Some(divergence) = write.divergence
             && divergence.offset >= 0

@@ -6,7 +6,7 @@ use tracing::{debug, error, info};
 use truemirror_domain::append::{AppendMachine, ResumeCause};
 use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
-    Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
+    Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::PartitionWrite;
@@ -16,7 +16,7 @@ use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::offsets::epoch_ends::EpochQuery;
 use truemirror_wire::reason_text;
 
-use super::shortfall::{LeftBehind, StoppedCopy};
+use super::shortfall::{StopAccount, StoppedCopy};
 use super::{Partition, append_config};
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction, Timer};
@@ -102,7 +102,11 @@ impl Partition {
     /// Counts the batches and fillers below `end_offset`, and frees their memory.
     pub(crate) fn acknowledged(&mut self, end_offset: i64, cx: &Context, effects: &mut Effects) {
         let counted = self.queue.acknowledge(end_offset);
-        self.note_end(end_offset);
+        // The leader epoch in the recorded turn lets any process check the copy against the source.
+        let has_new_epoch = self.note_end(end_offset);
+        if has_new_epoch {
+            self.record_turn(cx, effects);
+        }
         self.late_requests.acknowledged(end_offset);
         self.on(Event::Acknowledged(end_offset), cx, effects);
         effects.schedule(self.key(), PartitionAction::Advance);
@@ -133,12 +137,17 @@ impl Partition {
         );
     }
 
-    /// The source has named its high watermark during a stop.
-    pub(crate) fn count_left_behind(&mut self, source_end: i64) {
-        self.late_requests.source_ends_at(source_end);
-        if let Some(left) = &mut self.left_behind {
-            left.set_source_end(source_end);
+    /// The source has named the ends of its log during a stop.
+    pub(crate) fn count_left_behind(&mut self, ends: SourceEnds) {
+        self.late_requests.source_ends_at(ends.high_watermark);
+        if let Some(account) = &mut self.stop_account {
+            account.source_answered(ends);
         }
+    }
+
+    fn begin_stop_account(&mut self) -> &mut StopAccount {
+        let account = StopAccount::new(self.age(Instant::now()), self.logs.source_ends);
+        self.stop_account.insert(Box::new(account))
     }
 
     /// The request that shows whether the source still has the copied records, if a stop needs it.
@@ -165,9 +174,9 @@ impl Partition {
     /// The source has responded to [`Self::epoch_query`]: its log has `epoch` up to `end`.
     pub(crate) fn source_epoch_ends(&mut self, epoch: LeaderEpoch, end: i64) {
         if epoch == self.queue.cursor_epoch()
-            && let Some(left) = &mut self.left_behind
+            && let Some(account) = &mut self.stop_account
         {
-            left.set_epoch_end(end);
+            account.set_epoch_end(end);
         }
     }
 
@@ -202,13 +211,16 @@ impl Partition {
             Effect::HoldConfigs => effects.schedule(key, PartitionAction::HoldConfigs),
             Effect::Release => effects.schedule(key, PartitionAction::Release),
             Effect::CatchUp => {
-                self.left_behind = None;
+                self.begin_stop_account();
                 self.source.responded(Instant::now());
                 // The partition may be listed as a backlog, but a failover does not back off.
                 self.destination.void_entries();
                 effects.schedule(key, PartitionAction::AllowHoldAgain);
             }
-            Effect::LeaveBehind(shortfall) => self.left_behind = Some(LeftBehind::new(shortfall)),
+            Effect::LeaveBehind(shortfall) => match &mut self.stop_account {
+                Some(account) => account.leave_behind(shortfall),
+                None => self.begin_stop_account().leave_behind(shortfall),
+            },
             Effect::CountMissing if !self.has_same_topics(cx) => {}
             Effect::CountMissing | Effect::ReadSourceEnds => {
                 effects.schedule(key, PartitionAction::ReadSourceEnds)
@@ -218,7 +230,7 @@ impl Partition {
             }
             Effect::DropQueue => self.drop_queue(),
             Effect::Fence => {
-                self.warn_of_missing(self.machine.acknowledged_end(), cx);
+                self.end_copy(self.machine.acknowledged_end(), cx);
                 self.drop_queue();
                 self.fence(cx, effects);
             }
@@ -299,26 +311,35 @@ impl Partition {
         }
     }
 
-    /// Warns if a stop at `end` leaves records at the source.
-    fn warn_of_missing(&mut self, end: i64, cx: &Context) {
+    /// Notes that a stop ends the copy at `end`.
+    fn end_copy(&mut self, end: i64, cx: &Context) {
         // The control records of an earlier stop are not part of the copy.
-        let end = self.source_ends_at.map_or(end, |offset| offset.min(end));
+        let differs_from = self.lifecycle.differs_from();
+        let earlier_ends = [self.source_ends_at, differs_from].into_iter().flatten();
+        let end = earlier_ends.fold(end, i64::min);
+
+        let source_start = self.logs.source_start.unwrap_or(0);
+        let is_compared = end <= source_start
+            || differs_from.is_some()
+            || self.own_turn.round(self.ids()).is_some()
+            || self.newest_turn(cx).below >= end;
         let copy = StoppedCopy {
             end,
-            differs_from: self.lifecycle.differs_from(),
+            differs: differs_from.is_some(),
+            is_compared,
             has_new_epoch: self.epoch_query(cx).is_some(),
         };
         let source_ends = self.shown_logs().source_ends;
         let last_source_end = source_ends.map(|ends| ends.high_watermark);
 
-        if let Some(left) = &mut self.left_behind {
-            left.warn(&cx.name, &self.name, copy, last_source_end);
+        if let Some(account) = &mut self.stop_account {
+            account.end_copy(&cx.name, &self.name, copy, last_source_end);
         }
     }
 
     pub(super) fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
         if let Report::Stopped { end, .. } = report {
-            self.warn_of_missing(end, cx);
+            self.end_copy(end, cx);
             effects.schedule(self.key(), PartitionAction::Trim);
         }
 

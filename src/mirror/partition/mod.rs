@@ -23,6 +23,7 @@ use truemirror_domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
 use truemirror_domain::failback::history::OwnTurn;
+use truemirror_domain::failover::observation::Observation;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
     Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
@@ -31,7 +32,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::hole_pace::HolePace;
-use truemirror_domain::throughput::lag::UpToDate;
+use truemirror_domain::throughput::lag::{Completeness, UpToDate};
 use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use truemirror_host::random::random;
@@ -42,7 +43,7 @@ use self::gap::Gap;
 pub(crate) use self::gap::{OwnEnd, Reader};
 pub(crate) use self::queue::{Entry, Hole, Queue, Queued};
 pub(crate) use self::samples::Samples;
-use self::shortfall::LeftBehind;
+use self::shortfall::StopAccount;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
@@ -91,8 +92,10 @@ pub(crate) struct Partition {
     /// On the way back of a late start, the destination keeps its records below this offset.
     kept_below: i64,
     up_to_date: UpToDate<Instant>,
+    completeness: Completeness<Instant>,
     progress: Progress<Instant>,
-    left_behind: Option<LeftBehind>,
+    /// From the beginning of a stop to the next start.
+    stop_account: Option<Box<StopAccount>>,
     gap: Gap,
     bulk: Bulk<Instant>,
     samples: Samples,
@@ -148,8 +151,9 @@ impl Partition {
             first_offset: 0,
             kept_below: 0,
             up_to_date: UpToDate::new(Instant::now()),
+            completeness: Completeness::default(),
             progress: Progress::new(Instant::now()),
-            left_behind: None,
+            stop_account: None,
             gap: Gap::default(),
             bulk: Bulk::new(),
             samples: Samples::default(),
@@ -549,6 +553,52 @@ impl Partition {
             };
             self.up_to_date
                 .look(known_at, source.last_stable_offset, copied);
+        }
+        self.update_completeness();
+    }
+
+    fn update_completeness(&mut self) {
+        // A new leader of the source may lack copied records, so its ends prove nothing yet.
+        if self.follows_source()
+            && self.source.unconfirmed_since().is_none()
+            && let Some(source) = self.logs.source_ends
+            && let Some(copied) = self.logs.destination_high_watermark
+        {
+            let heard_at = self.source.responded_at();
+            self.completeness
+                .look(heard_at, source.high_watermark, copied);
+        }
+    }
+
+    /// The time since the copy was last seen to have every offset of the source.
+    fn age(&mut self, now: Instant) -> Option<Duration> {
+        // A repair can delete the whole copy before this partition begins anew.
+        if self.recorded().value().has_failed_for_good() {
+            return None;
+        }
+
+        self.update_completeness();
+        let complete_at = self.completeness.at()?;
+        Some(now.saturating_duration_since(complete_at))
+    }
+
+    pub(crate) fn observe(&mut self, now: Instant) -> Observation {
+        Observation {
+            age: self.age(now),
+            stop: self.stop_account.as_deref().and_then(StopAccount::result),
+        }
+    }
+
+    /// True if the source has answered since this process began the stop. `since_last_answer` is
+    /// the silence of the whole cluster.
+    pub(crate) fn has_heard_source_in_stop(&self, since_last_answer: Option<Duration>) -> bool {
+        let account = self.stop_account.as_ref();
+        account.is_some_and(|account| account.has_heard_source(since_last_answer))
+    }
+
+    pub(crate) fn note_open_transactions(&mut self, count: usize) {
+        if let Some(account) = &mut self.stop_account {
+            account.set_open_transactions(count);
         }
     }
 

@@ -1,8 +1,12 @@
-//! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to
-//! leave them.
+//! Keeps the account of one stop: the records that it leaves at the source, for its result and for
+//! the WARN that counts them. Must not decide to leave them.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
 use tracing::warn;
-use truemirror_domain::partition::Shortfall;
+use truemirror_domain::partition::{Shortfall, SourceEnds};
+use truemirror_domain::state_topic::stop::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
 
 /// The value of a count in the log that truemirror does not know.
@@ -11,76 +15,103 @@ pub(crate) const UNKNOWN: &str = "unknown";
 /// The destination's log at a stop.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoppedCopy {
+    /// The end of the copied records, or the first offset that differs from the source.
     pub(super) end: i64,
-    /// The first offset that differs from the source.
-    pub(super) differs_from: Option<i64>,
+    /// The logs differ at `end`.
+    pub(super) differs: bool,
+    /// A comparison or a turn of a mirror has shown that both logs agree below `end`.
+    pub(super) is_compared: bool,
     /// The source had an election which no fetch has checked.
     pub(super) has_new_epoch: bool,
 }
 
-/// The records that a stop leaves at the source.
 #[derive(Debug)]
-pub(super) struct LeftBehind {
-    cause: Shortfall,
-    /// The source's high watermark, if the source has named it during the stop.
+pub(super) struct StopAccount {
+    began_at: Instant,
+    /// The age of the copy when the stop began.
+    age: Option<Duration>,
+    /// `None` while the stop copies the last records, and after it has copied them.
+    shortfall: Option<Shortfall>,
+    /// The source's last stable offset at its first answer during the stop, or else before it.
+    decided_end: i64,
+    /// The source has named the ends of its log during the stop.
+    has_answer: bool,
+    /// The source's high watermark, if the source has named it since the stop gave up.
     source_end: Option<i64>,
     /// The end of the last copied leader epoch at the source, if the source has named it during the
     /// stop.
     epoch_end: Option<i64>,
-    /// The end of the copy in the last WARN.
-    warned_end: Option<i64>,
+    open_transactions: i32,
+    /// `None` until the stop has ended the copy.
+    copy: Option<StoppedCopy>,
 }
 
-impl LeftBehind {
-    pub(super) fn new(cause: Shortfall) -> Self {
+impl StopAccount {
+    pub(super) fn new(age: Option<Duration>, last_ends: Option<SourceEnds>) -> Self {
         Self {
-            cause,
+            began_at: Instant::now(),
+            age,
+            shortfall: None,
+            decided_end: last_ends.map_or(0, |ends| ends.last_stable_offset),
+            has_answer: false,
             source_end: None,
             epoch_end: None,
-            warned_end: None,
+            open_transactions: 0,
+            copy: None,
         }
     }
 
-    pub(super) fn set_source_end(&mut self, high_watermark: i64) {
-        self.source_end = Some(high_watermark);
+    pub(super) fn has_heard_source(&self, since_last_answer: Option<Duration>) -> bool {
+        self.has_answer || since_last_answer.is_some_and(|since| since < self.began_at.elapsed())
+    }
+
+    pub(super) fn leave_behind(&mut self, shortfall: Shortfall) {
+        // The source may have got records since its last answer.
+        self.source_end = None;
+        self.shortfall = Some(shortfall);
+    }
+
+    pub(super) fn source_answered(&mut self, ends: SourceEnds) {
+        if !self.has_answer {
+            self.decided_end = ends.last_stable_offset;
+        }
+        self.has_answer = true;
+        self.source_end = Some(ends.high_watermark);
     }
 
     pub(super) fn set_epoch_end(&mut self, end: i64) {
         self.epoch_end = Some(end);
     }
 
-    /// True if an election at the source has kept all offsets below `end`.
-    fn has_survived(&self, end: i64) -> bool {
-        self.epoch_end.is_some_and(|epoch_end| epoch_end >= end)
+    pub(super) fn set_open_transactions(&mut self, count: usize) {
+        self.open_transactions = count.try_into().unwrap_or(i32::MAX);
     }
 
-    /// Warns if the source has or may have records that the copy lacks. Call it before each fence:
-    /// the next owner cannot tell a fence from a copied offset. It warns again if an election has
-    /// shortened the copy since.
-    pub(super) fn warn(
+    /// Takes the end of the copy, and warns if the source has or may have records that the copy
+    /// lacks. Call it before each fence: the next owner cannot tell a fence from a copied offset.
+    /// It warns again if an election has shortened the copy since.
+    pub(super) fn end_copy(
         &mut self,
         mirror: &str,
         name: &TopicPartition,
         copy: StoppedCopy,
         last_source_end: Option<i64>,
     ) {
-        let StoppedCopy {
-            end,
-            differs_from,
-            has_new_epoch,
-        } = copy;
-        let end = differs_from.map_or(end, |offset| offset.min(end));
-        if self.warned_end.is_some_and(|warned| warned <= end) {
+        if self.copy.is_some_and(|earlier| earlier.end <= copy.end) {
             return;
         }
-        self.warned_end = Some(end);
+        self.copy = Some(copy);
 
-        let may_differ = differs_from.is_some() || (has_new_epoch && !self.has_survived(end));
-        let Some(missing) = missing_offsets(self.source_end, end, may_differ) else {
+        let Some(shortfall) = &self.shortfall else {
             return;
         };
+        let missing = match self.missing_offsets(copy) {
+            Some(0) => return,
+            Some(offsets) => offsets.to_string(),
+            None => UNKNOWN.to_owned(),
+        };
 
-        let (message, reason) = match &self.cause {
+        let (message, reason) = match shortfall {
             Shortfall::SourceGone => (
                 "stopping while the source does not answer; the copy may lack the last records",
                 None,
@@ -95,28 +126,68 @@ impl LeftBehind {
                  not read them at the source",
                 None,
             ),
-            Shortfall::Other(reason) => ("stopping without the last records", Some(reason)),
+            Shortfall::Halted(reason) | Shortfall::Other(reason) => {
+                ("stopping without the last records", Some(reason))
+            }
         };
         warn!(
             %mirror,
             topic = %name.topic,
             partition = name.partition,
-            mirrored_end_offset = end,
+            mirrored_end_offset = copy.end,
             missing_offsets = %missing,
             source_high_watermark = self.source_end.or(last_source_end),
             reason,
             "{message}"
         );
     }
-}
 
-/// The count for the WARN; `None` if the copy lacks nothing. A destination that is ahead is not
-/// compared, so it can differ earlier.
-fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<String> {
-    match source_end {
-        Some(source_end) if source_end > end => Some(source_end.saturating_sub(end).to_string()),
-        Some(source_end) if (source_end == end && !differs) || source_end == 0 => None,
-        _ => Some(UNKNOWN.to_owned()),
+    /// The offsets of the source that a stop with a shortfall has left; `None` if they are unknown.
+    fn missing_offsets(&self, copy: StoppedCopy) -> Option<i64> {
+        let source_end = self.source_end?;
+        if source_end == 0 {
+            return Some(0);
+        }
+
+        let has_survived_election = self.epoch_end.is_some_and(|end| end >= copy.end);
+        let agrees_below_end = copy.is_compared && (!copy.has_new_epoch || has_survived_election);
+        // A source that ends at or below a difference has lost records, so it can differ earlier.
+        let is_behind_copy = source_end < copy.end || (source_end == copy.end && copy.differs);
+        (agrees_below_end && !is_behind_copy).then(|| source_end.saturating_sub(copy.end))
+    }
+
+    /// `None` until the stop has ended the copy.
+    pub(super) fn result(&self) -> Option<StoppedPartition> {
+        let copy = self.copy?;
+        let ending = match self.shortfall {
+            None => Ending::CaughtUp,
+            Some(Shortfall::SourceGone) => Ending::SourceSilent,
+            Some(Shortfall::Halted(_)) => Ending::Halted,
+            Some(Shortfall::NeverMirroring | Shortfall::Undecided | Shortfall::Other(_)) => {
+                Ending::GivenUp
+            }
+        };
+        let stopped = StoppedPartition {
+            open_transactions: self.open_transactions,
+            ..StoppedPartition::at(copy.end, ending)
+        };
+
+        Some(match ending {
+            Ending::CaughtUp => StoppedPartition {
+                source_end_offset: Some(copy.end),
+                most_records: Some(0),
+                ..stopped
+            },
+            _ => StoppedPartition {
+                source_end_offset: self.source_end,
+                decided_end: self.has_answer.then_some(self.decided_end),
+                most_records: self.missing_offsets(copy),
+                decided_records: self.decided_end.saturating_sub(copy.end).max(0),
+                // A source that answers can have got records during the stop.
+                age: if self.has_answer { None } else { self.age },
+                ..stopped
+            },
+        })
     }
 }
 
@@ -124,27 +195,79 @@ fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<S
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_election_is_harmless_if_the_copied_epoch_reaches_the_end_of_the_copy() {
-        let mut left = LeftBehind::new(Shortfall::SourceGone);
-        assert!(!left.has_survived(4));
-        left.set_epoch_end(4);
-        assert!(left.has_survived(4));
-        assert!(!left.has_survived(5));
+    const COPY: StoppedCopy = StoppedCopy {
+        end: 4,
+        differs: false,
+        is_compared: true,
+        has_new_epoch: false,
+    };
+
+    fn ends(end: i64) -> SourceEnds {
+        SourceEnds {
+            last_stable_offset: end,
+            high_watermark: end,
+        }
+    }
+
+    fn left_behind(source_end: Option<i64>) -> StopAccount {
+        let mut account = StopAccount::new(None, None);
+        account.leave_behind(Shortfall::NeverMirroring);
+        if let Some(end) = source_end {
+            account.source_answered(ends(end));
+        }
+        account
     }
 
     #[test]
-    fn equal_ends_prove_nothing_if_the_logs_differ() {
-        for (source_end, end, differs, wanted) in [
-            (Some(9), 4, false, Some("5")),
-            (Some(4), 4, false, None),
-            (Some(4), 4, true, Some(UNKNOWN)),
-            (Some(3), 4, false, Some(UNKNOWN)),
-            (Some(0), 4, false, None),
-            (Some(0), 0, true, None),
-            (None, 4, false, Some(UNKNOWN)),
-        ] {
-            assert_eq!(missing_offsets(source_end, end, differs).as_deref(), wanted);
+    fn an_election_is_harmless_if_the_copied_epoch_reaches_the_end_of_the_copy() {
+        let copy = StoppedCopy {
+            has_new_epoch: true,
+            ..COPY
+        };
+        let mut account = left_behind(Some(9));
+        assert_eq!(account.missing_offsets(copy), None);
+
+        for (epoch_end, expected) in [(4, Some(5)), (3, None)] {
+            account.set_epoch_end(epoch_end);
+            assert_eq!(account.missing_offsets(copy), expected, "{epoch_end}");
         }
+    }
+
+    #[test]
+    fn equal_ends_prove_nothing_if_the_logs_differ_or_were_never_compared() {
+        let differing = StoppedCopy {
+            differs: true,
+            ..COPY
+        };
+        let uncompared = StoppedCopy {
+            is_compared: false,
+            ..COPY
+        };
+        for (source_end, copy, expected) in [
+            (Some(9), COPY, Some(5)),
+            (Some(4), COPY, Some(0)),
+            (Some(4), differing, None),
+            (Some(9), differing, Some(5)),
+            (Some(4), uncompared, None),
+            (Some(3), COPY, None),
+            (Some(0), differing, Some(0)),
+            (None, COPY, None),
+        ] {
+            let missing = left_behind(source_end).missing_offsets(copy);
+            assert_eq!(missing, expected, "{source_end:?} {copy:?}");
+        }
+    }
+
+    #[test]
+    fn a_source_that_falls_silent_keeps_its_decided_records_and_gives_no_upper_bound() {
+        let mut account = StopAccount::new(None, Some(ends(6)));
+        account.source_answered(ends(10));
+        account.source_answered(ends(50));
+        account.leave_behind(Shortfall::SourceGone);
+        account.end_copy("m", &TopicPartition::new("t", 0), COPY, None);
+
+        let result = account.result().unwrap();
+        assert_eq!(result.ending, Ending::SourceSilent);
+        assert_eq!((result.decided_records, result.most_records), (6, None));
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::info;
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
 use truemirror_domain::topics::desired::TopicGate;
@@ -85,6 +86,14 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
     let refused = refused_partitions(cx).map(|status| status.state);
     let states = partitions.iter().map(Partition::shown_state).chain(refused);
     cx.parts.metrics.count_partitions(&cx.name, states);
+}
+
+pub(super) fn observations(partitions: &mut Partitions) -> Observations {
+    let now = Instant::now();
+    partitions
+        .iter_mut()
+        .map(|partition| (partition.name().clone(), partition.observe(now)))
+        .collect()
 }
 
 impl Reporter {
@@ -188,7 +197,7 @@ pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx
         status(partition, limits, now, cx)
     });
 
-    let contact = cx.parts.source_contact.view();
+    let contact = cx.parts.source_contact.view_of_responses();
     cx.parts.status.send_replace(Arc::new(MirrorStatus {
         name: cx.name.to_string(),
         source: cluster_status(source_servers(cx), cx.parts.source.cluster_id(), contact),

@@ -17,7 +17,7 @@ use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 
 pub(super) use self::undecided::{read_undecided, undecided_read};
 use super::context::Context;
-use super::effects::Effects;
+use super::effects::{Effects, PartitionAction};
 use super::keys::Tag;
 use super::offsets::{NoEnds, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
@@ -117,6 +117,25 @@ pub(super) fn inputs(
     }
 }
 
+/// Goes on without the last records if an operator has ordered this. The records stay at the
+/// source, and the result of the stop counts them.
+pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+    let waits_for_source = matches!(
+        partition.state().stop(),
+        Some(Stop::CatchUp(_) | Stop::AskUndecided { .. })
+    );
+    let model = cx.parts.states.model();
+    if waits_for_source
+        && model
+            .source_wait(&cx.name, &partition.name().topic)
+            .is_abandoned
+    {
+        let reason = "an operator has ended the wait for the source".to_owned();
+        partition.on(Event::GiveUp(Shortfall::Other(reason)), cx, effects);
+        effects.schedule(partition.key(), PartitionAction::ReadSourceEnds);
+    }
+}
+
 pub(super) fn epoch_ends_read(partitions: &mut Partitions, ends: Vec<(Tag, (LeaderEpoch, i64))>) {
     for (tag, (epoch, end)) in ends {
         if let Some(partition) = partitions.get_mut(tag.key) {
@@ -150,7 +169,7 @@ fn take_source_ends(
     effects: &mut Effects,
 ) {
     if let Ok(ends) = ends {
-        partition.count_left_behind(ends.high_watermark);
+        partition.count_left_behind(ends);
     }
     if partition.tag() != tag || !partition.state().stop().is_some_and(Stop::copies) {
         return;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use truemirror_domain::failover::source_liveness::{Silence, is_known_dead};
+use truemirror_domain::failover::source_liveness::{LastSign, Silence, is_known_dead};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -44,10 +44,23 @@ pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> boo
         cluster: Some(silent_for(cx)),
         long_poll: cx.parts.config.fetch.max_wait,
     };
-    if is_dead(cx) {
-        silence.is_still_gone()
+    silence.ends_wait(last_sign(partition, cx))
+}
+
+fn last_sign(partition: &Partition, cx: &Context) -> LastSign {
+    let since_last_answer = cx.parts.source_contact.view().since_last_answer;
+    let has_answered_process = partition.has_heard_source_in_stop(since_last_answer);
+    let model = cx.parts.states.model();
+    let has_answered_command = model
+        .source_wait(&cx.name, &partition.name().topic)
+        .has_answered;
+
+    if has_answered_process || has_answered_command {
+        LastSign::DuringStop
+    } else if is_dead(cx) {
+        LastSign::KnownDead
     } else {
-        silence.is_gone()
+        LastSign::BeforeStop
     }
 }
 
@@ -77,15 +90,21 @@ pub(super) fn read_ends(
         };
 
         let ends = read_source_ends(&cluster, leader, targets, TIMEOUT);
-        Response::StopEnds(match select(pin!(ends), pin!(any_broker)).await {
-            Either::Left((ends, any_broker)) => {
-                if ends.iter().all(|(_, ends)| ends.is_err()) {
-                    any_broker.await;
-                }
-                ends
+        let (mut ends, of_any_broker) = match select(pin!(ends), pin!(any_broker)).await {
+            Either::Left((ends, _)) if ends.iter().any(|(_, ends)| ends.is_ok()) => {
+                (ends, NoEnds::Silent)
             }
-            Either::Right((_, ends)) => ends.await,
-        })
+            Either::Left((ends, any_broker)) => (ends, any_broker.await),
+            Either::Right((of_any_broker, ends)) => (ends.await, of_any_broker),
+        };
+
+        // One broker is not the cluster: a refusal of the leader counts only if all brokers refuse.
+        for (_, ends) in &mut ends {
+            if *ends == Err(NoEnds::Refused) {
+                *ends = Err(of_any_broker);
+            }
+        }
+        Response::StopEnds(ends)
     }
 }
 

@@ -14,7 +14,6 @@ use truemirror_domain::partition::{Event, Shortfall, Stop, Transactions, Undecid
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 
-use super::source_liveness::is_dead;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::offsets::READ_TIMEOUT;
@@ -67,7 +66,8 @@ pub(crate) fn undecided_read(
     };
 
     let event = match undecided {
-        None if !is_dead(cx) && since.elapsed() < RECORDS => Event::SourceSilent,
+        // The source has answered during this stop, so it gets the full wait.
+        None if since.elapsed() < RECORDS => Event::SourceSilent,
         None => Event::GiveUp(Shortfall::Undecided),
         Some(undecided) => {
             let name = partition.name();
@@ -86,6 +86,7 @@ pub(crate) fn undecided_read(
                      as aborted and does not copy their records"
                 );
             }
+            partition.note_open_transactions(open_producers.len());
             Event::Undecided(undecided)
         }
     };

@@ -127,15 +127,29 @@ async fn a_source_that_responds_is_not_dead_because_nothing_is_fetched() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_source_that_has_answered_during_the_stop_gets_the_full_wait() {
+    for fault in [NoEnds::Refused, NoEnds::Silent] {
+        let (mut harness, key) = stopped_at_50();
+        harness.pass_while_source_says(Duration::from_secs(59), key, Err(fault));
+        assert_eq!(harness.goal(key), Some(50), "{fault:?}");
+        harness.pass_while_source_says(Duration::from_secs(3), key, Err(fault));
+        assert!(harness.is_fencing(key), "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_that_refuses_connections_holds_up_a_stop_for_less_time_than_a_silent_one() {
     let seconds = Duration::from_secs;
     for (fault, waits, gone) in [
         (NoEnds::Refused, Duration::from_millis(500), seconds(1)),
         (NoEnds::Silent, seconds(10), seconds(2)),
     ] {
-        let (mut harness, key) = stopped_at_50();
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+
         harness.pass_while_source_says(waits, key, Err(fault));
-        assert_eq!(harness.goal(key), Some(50), "{fault:?}");
+        assert!(harness.stop(key).copies(), "{fault:?}");
         harness.pass_while_source_says(gone, key, Err(fault));
         assert!(harness.is_fencing(key), "{fault:?}");
     }

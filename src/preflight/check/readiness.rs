@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
@@ -51,7 +52,9 @@ pub(super) async fn check(
         pair.upstream,
         pairing,
     );
-    let verdicts = inspector.inspect(Depth::Findings, TIMEOUT).await;
+    let verdicts = inspector
+        .inspect(Depth::Findings, TIMEOUT, &Observations::new())
+        .await;
 
     for verdict in verdicts {
         // With one file, the other direction gets its own rows.

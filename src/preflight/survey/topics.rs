@@ -2,6 +2,7 @@
 //! `domain::topics::desired` does. Must not create a topic: a creation is only validated.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
@@ -180,7 +181,7 @@ pub(crate) async fn plan_topics(
                 by: TakenBy::OtherPrefix,
             })
         } else if let (Some(pairing), Some(reason)) = (pairing, waits) {
-            Some(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
+            Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(&name))))
         } else if known.desired != DesiredState::Mirroring {
             Some(TopicPlan::Leave(known.desired))
         } else if let Some(back) =

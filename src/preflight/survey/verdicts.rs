@@ -7,11 +7,11 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Pairing, ReadModel, Upstream};
-use truemirror_domain::reasons::Code;
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
 use truemirror_kafka::cluster::{Cluster, Topics};
-use truemirror_readiness::{Depth, Finding, Inspector, Severity, Verdict};
+use truemirror_readiness::{Depth, Inspector, Verdict};
 
 use super::state;
 use crate::mirrors::Endpoint;
@@ -96,19 +96,16 @@ async fn of_mirror(
         &upstream,
         pairing.map(Arc::new),
     )
-    .inspect(depth, time_limit)
+    .inspect(depth, time_limit, &Observations::new())
     .await;
     if is_unread && let Some(own) = verdicts.first_mut() {
         let text = format!(
             "cannot read {topic} at {}, so the states of the topics are unknown",
             own.destination.name
         );
-        own.findings = vec![Finding::new(
-            Severity::Obstacle,
-            Code::NotChecked,
-            text,
-            "run truemirror check",
-        )];
+        // The other findings would be about a mirror without any state.
+        own.findings.clear();
+        own.set_states_unread(text, "run truemirror check");
     }
 
     tokio::join!(source.close(), destination.close());

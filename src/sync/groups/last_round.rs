@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
+use truemirror_domain::failover::source_liveness::RECORDS;
 
 /// The time limit for the last copy of a topic's commits.
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
@@ -14,6 +15,9 @@ pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 /// A stop waits this much longer for the repair of invalid commits. A coordinator of the
 /// destination can be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
+
+/// The time limit of a last round with its repair.
+pub(super) const WHOLE_ROUND: Duration = LAST_ROUND.saturating_add(REPAIR_LIMIT);
 
 /// The most topics of one round.
 const TOGETHER: usize = 4_096;
@@ -50,7 +54,8 @@ impl LastRound {
             }
         };
 
-        let limit = LAST_ROUND + REPAIR_LIMIT;
+        // The round first waits for a source that has answered during the stop.
+        let limit = RECORDS + WHOLE_ROUND;
         if timeout(limit, requested).await.is_err() {
             warn!(%topic, ?limit, "{UNCHECKED}");
         }

@@ -20,6 +20,7 @@ mod read;
 pub(crate) mod records;
 mod same_logs;
 mod scope;
+mod source_wait;
 mod stats;
 mod switch_rounds;
 
@@ -50,7 +51,7 @@ use self::commit::commit;
 use self::deleted::SeenCommits;
 use self::idle::IdleGroups;
 pub use self::last_round::LastRound;
-use self::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, gather_requests};
+use self::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, WHOLE_ROUND, gather_requests};
 use self::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 pub use self::read::read_all;
 use self::records::RoundRecords;
@@ -230,8 +231,12 @@ impl OffsetCopy {
 
     /// Runs one last round for the topics of all `requests`, and responds to them.
     async fn serve_last_rounds(&mut self, mut requests: Vec<LastRoundRequest>) {
-        let topics = requests.iter().map(|(topic, _)| Arc::clone(topic));
-        let scope = Scope::Stopped(topics.collect());
+        let topics: Vec<_> = requests
+            .iter()
+            .map(|(topic, _)| Arc::clone(topic))
+            .collect();
+        source_wait::until_answer(&self.context, &topics).await;
+        let scope = Scope::Stopped(topics.into_iter().collect());
 
         // If no stop waits any more, the round must end: other clients may write to the topics,
         // and may commit their own offsets.
@@ -239,7 +244,11 @@ impl OffsetCopy {
         tokio::select! {
             biased;
             _ = abandoned => {}
-            () = self.last_round(&scope) => {}
+            outcome = timeout(WHOLE_ROUND, self.last_round(&scope)) => {
+                if outcome.is_err() {
+                    warn!(mirror = %self.context.mirror, limit = ?WHOLE_ROUND, "{UNCHECKED}");
+                }
+            }
         }
 
         self.seen.retain(&Scope::All.copies(&self.context));

@@ -99,7 +99,10 @@ impl Additions {
         let mut ended = Vec::new();
         for (name, stop) in &self.stops {
             let topic = topics.get(name);
+            let source_wait = context.states.model().source_wait(&context.mirror, name);
             let wait = Wait {
+                has_answered_command: source_wait.has_answered,
+                is_abandoned: source_wait.is_abandoned,
                 lasted: stop.since.elapsed(),
                 unheard,
                 failed_listings: stop.failed_listings,

@@ -2,6 +2,7 @@
 //! `domain::failback::planner` does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use tracing::{debug, info, warn};
@@ -261,7 +262,7 @@ impl Turns {
                 && reason.needs_operator()
                 && self.logged.insert(Arc::clone(topic))
             {
-                let reason = pairing.names.reason(*reason, topic);
+                let reason = pairing.reason(*reason, from_ref(topic));
                 warn!(
                     mirror = %context.mirror, %topic, %reason,
                     "neither mirror of the pair copies the topic"

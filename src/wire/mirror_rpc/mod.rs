@@ -7,6 +7,7 @@
 
 mod changes;
 mod epochs;
+mod failovers;
 mod readiness;
 mod removals;
 mod states;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 pub use self::changes::*;
 pub use self::epochs::*;
+pub use self::failovers::*;
 pub use self::readiness::*;
 pub use self::removals::*;
 pub use self::states::*;
@@ -80,4 +82,8 @@ mirror_responses! {
     DeleteClusterMirrorResponse
     RecoverMirrorTopicsResponse
     DescribeReadinessResponse
+    BeginSwitchResponse
+    AbandonSourceResponse
+    DescribeStopsResponse
+    DescribeCopiesResponse
 }

@@ -14,7 +14,8 @@ use truemirror_domain::state_topic::values::StateRecord;
 pub use self::error::StateRecordError;
 pub use self::fields::*;
 pub use self::values::{divergence, doubts};
-use crate::bounded::EncodeError;
+use crate::bounded::{EncodeError, Reader, Writer};
+use crate::schema::Field;
 pub use crate::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 
 /// Key and value of a record; no value for a tombstone.
@@ -39,6 +40,27 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<StateRecord,
         key,
         value: value.transpose()?,
     })
+}
+
+/// The value of a record whose type `encode` does not know.
+pub(crate) fn encode_fields(fields: &impl Field) -> Result<Bytes, EncodeError> {
+    let mut value = Writer::new();
+    value.put_i16(VERSION);
+    fields.encode(VALUE, &mut value);
+    value.into_bytes()
+}
+
+/// Reads a value of [`encode_fields`].
+pub(crate) fn decode_fields<F: Field>(type_id: i16, value: &Bytes) -> Result<F, StateRecordError> {
+    let mut value = Reader::new(value.clone());
+    let version = value.i16()?;
+    if version != VERSION {
+        return Err(StateRecordError::NewerVersion { type_id, version });
+    }
+
+    let fields = F::decode(VALUE, &mut value)?;
+    value.finish()?;
+    Ok(fields)
 }
 
 #[cfg(test)]

@@ -238,10 +238,7 @@ async fn throttling_is_waited_for_and_shown() {
     producer.produce(&topic, 0, &content).await;
     set_fetch_quota(source, Some(quota)).await;
     let begin = Instant::now();
-    let proxy = source.proxy();
-    proxy.reset_counts();
-    // Without groups, for which connections of their own are made some time.
-    let extra = "[mirror.fetch]\nmax_bytes = \"1MiB\"\npartition_max_bytes = \"256KiB\"\n[mirror.groups]\nsync = false";
+    let extra = "[mirror.fetch]\nmax_bytes = \"1MiB\"\npartition_max_bytes = \"256KiB\"";
     let text = config(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -262,14 +259,15 @@ async fn throttling_is_waited_for_and_shown() {
         }
     })
     .await;
-    let connections = proxy.connections();
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     let took = begin.elapsed();
     set_fetch_quota(source, None).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
-    assert_eq!(proxy.connections(), connections, "no reconnects");
+    assert_eq!(daemon.log_lines_with(&["connection lost"]), [""; 0]);
+    let reconnects = daemon.metric_sum("truemirror_reconnects_total", &[]).await;
+    assert_eq!(reconnects, 0.0);
     let least = Duration::from_secs_f64(f64::from(bytes) / quota * 0.3);
     assert!(took > least, "{took:?} is faster than the quota");
     assert_never_failed(&mut daemon).await;

@@ -9,7 +9,7 @@ use truemirror_wire::api::list_offsets::ListOffsetsRequest;
 
 use crate::security::acls::{all, guarded_pair};
 use crate::support::daemon::{Daemon, config};
-use crate::support::fake_broker::{FakeBroker, answer_metadata, metadata};
+use crate::support::fake_broker::{Asked, FakeBroker, answer_metadata, metadata};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::offline;
 use crate::support::producer::records;
@@ -109,28 +109,35 @@ async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time
 async fn a_drill_waits_until_the_source_shows_the_new_topic() {
     const CANARY: &str = "truemirror-drill-test";
     let (tell, mut asked_leader) = tokio::sync::watch::channel(());
+    let (note_creation, is_created) = tokio::sync::watch::channel(false);
+    // Each broker forwards this request to the controller.
+    let create = move |asked: &Asked| {
+        note_creation.send_replace(true);
+        let created = CreatableTopicResult::default().with_name(text(CANARY));
+        let answer = CreateTopicsResponse::default().with_topics(vec![created]);
+        asked.answer::<CreateTopicsRequest>(&answer)
+    };
+
+    let create_at_leader = create.clone();
     let leader = FakeBroker::start(Box::new(move |asked| {
+        if asked.is::<CreateTopicsRequest>() {
+            return Some(create_at_leader(asked));
+        }
         if asked.is::<ListOffsetsRequest>() {
             tell.send_replace(());
         }
         answer_metadata(asked, &metadata("c", &[], "other", &[]))
     }))
     .await;
+
     let brokers = [(1, leader.address)];
-    let mut since_creation = None;
+    let mut since_creation = 0;
     let broker = FakeBroker::start(Box::new(move |asked| {
         if asked.is::<CreateTopicsRequest>() {
-            since_creation = Some(0);
-            let created = CreatableTopicResult::default().with_name(text(CANARY));
-            let answer = CreateTopicsResponse::default().with_topics(vec![created]);
-            return Some(asked.answer::<CreateTopicsRequest>(&answer));
+            return Some(create(asked));
         }
-        since_creation = since_creation.map(|requests| requests + 1);
-        let topic = if since_creation > Some(10) {
-            CANARY
-        } else {
-            "other"
-        };
+        since_creation += i32::from(*is_created.borrow());
+        let topic = if since_creation > 10 { CANARY } else { "other" };
         answer_metadata(asked, &metadata("c", &brokers, topic, &[1]))
     }))
     .await;

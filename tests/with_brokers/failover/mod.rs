@@ -9,4 +9,5 @@ mod late_changes;
 pub(crate) mod long;
 pub(crate) mod runbook;
 mod silent_source;
+mod stop_results;
 mod switch;

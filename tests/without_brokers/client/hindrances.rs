@@ -146,5 +146,5 @@ async fn a_silent_kdc_is_named_and_its_cluster_counts_as_alive() {
     contact.failed(&error);
     let view = contact.view();
     assert!(!view.reachable && view.since_last_answer.is_some());
-    assert_eq!(contact.since_last_response(), None);
+    assert_eq!(contact.view_of_responses().since_last_answer, None);
 }

@@ -798,6 +798,7 @@ async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_
     for (is_reading_states, code, words) in [
         (true, 1, "still reading the state topic"),
         (false, 0, "1 topic writable"),
+        (false, 0, "WARNING: the result of the stop is unknown"),
     ] {
         service.0.lock().unwrap().is_reading_states = is_reading_states;
         let arguments = "stop --mirror east --topics orders --yes --wait --timeout 3s";
@@ -848,6 +849,19 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
         let printed = outcome.stdout + &outcome.stderr;
         assert!(printed.contains(words), "{printed}");
     }
+}
+
+#[tokio::test]
+async fn a_report_that_cannot_be_read_refuses_a_switch() {
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().verdicts = vec![json!({ "mirror": "east", "findings": "none" })];
+
+    let outcome = run(server, "switch --mirror east --all --yes").await;
+
+    assert_eq!(outcome.code, 1, "{outcome:?}");
+    assert!(outcome.stderr.contains("cannot be read"), "{outcome:?}");
+    assert_eq!(service.asked(), Vec::<String>::new());
 }
 
 #[tokio::test]

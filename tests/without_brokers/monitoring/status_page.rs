@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use regex::Regex;
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -16,7 +17,9 @@ use truemirror_domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
     PartitionStatus, RecordedMirror, RecordedPartition, Status,
 };
-use truemirror_http::{Access, BearerToken, PeerResponse, Readiness, Sources, serve};
+use truemirror_http::{
+    Access, BearerToken, PeerResponse, Readiness, Sources, VerdictsSource, serve,
+};
 use truemirror_metrics::Metrics;
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -24,11 +27,20 @@ use truemirror_wire::mirror_rpc::{
 
 use crate::support::browser::{commands, document, shown, text};
 
-/// An endpoint that shows `status` until the set is dropped.
+/// An endpoint that shows `status`, and no verdict, until the set is dropped.
 async fn served(
     status: Status,
     peers: Vec<PeerResponse>,
     access: Access,
+) -> (JoinSet<()>, SocketAddr) {
+    served_with(status, peers, access, None).await
+}
+
+async fn served_with(
+    status: Status,
+    peers: Vec<PeerResponse>,
+    access: Access,
+    verdicts: Option<VerdictsSource>,
 ) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -39,7 +51,7 @@ async fn served(
         status: Arc::new(move || status.clone()),
         peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
         state_error: None,
-        verdicts: None,
+        verdicts,
     };
     let mut server = JoinSet::new();
     server.spawn(serve(listener, sources, access, CancellationToken::new()));
@@ -112,7 +124,7 @@ async fn a_healthy_mirror_is_said_in_the_first_line() {
     let page = opened(status, Access::default(), "#topic=ORDERS-3").await;
     assert_eq!(
         text(&page, "headline"),
-        "312 of 312 partitions mirror. If the source died now, 1,204 records (0.4 s) would be missing."
+        "312 of 312 partitions mirror. The loss of a failover is not known yet."
     );
     assert!(page.contains(r#"<p class="quiet">Nothing.</p>"#), "{page}");
     // orders-3, orders-30 and the two of orders-31.
@@ -163,7 +175,7 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
     let page = opened(status, Access::default(), "#state=FAILED").await;
     assert_eq!(
         text(&page, "headline"),
-        "1 of 2 partitions mirror; 1 FAILED. If the source died now, an unknown number of records would be missing."
+        "1 of 2 partitions mirror; 1 FAILED. The loss of a failover is not known yet."
     );
     for words in [
         &format!("<b>{escaped}: 1 partition FAILED</b>"),
@@ -251,7 +263,7 @@ async fn a_dead_source_is_said_with_the_remedy() {
     let page = opened(status, Access::default(), "").await;
     assert_eq!(
         text(&page, "headline"),
-        "0 of 10 partitions mirror: the source does not answer. If you failed over now, records written in the last 2m 5s would be missing (at least 500)."
+        "0 of 10 partitions mirror: the source does not answer. The loss of a failover is not known yet."
     );
     let shown = shown(&page);
     let silence = "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.";
@@ -404,19 +416,44 @@ async fn an_unknown_lag_is_unknown_and_no_zero() {
     let page = opened(status, Access::default(), "#partition=eu-to-us/orders-0/2").await;
     assert_eq!(
         text(&page, "headline"),
-        "3 of 4 partitions mirror: no process answers for the rest. If the source died now, an unknown number of records would be missing."
+        "3 of 4 partitions mirror: no process answers for the rest. The loss of a failover is not known yet."
     );
     assert!(page.contains("<dt>Lag</dt><dd>unknown</dd>"), "{page}");
 }
 
 #[tokio::test]
-async fn the_loss_with_a_silent_source_is_a_time() {
-    let mut status = healthy(1);
-    status.mirrors[0].source = cluster(false);
-    status.mirrors[0].partitions[0].lag_seconds = Some(300.0);
-    let page = opened(status, Access::default(), "").await;
-    let loss = "If you failed over now, records written in the last 5m would be missing.";
+async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
+    let opened_with = async |source_answers: bool, loss: &str| {
+        let verdict = json!({
+            "mirror": "eu-to-us",
+            "is_local": true,
+            "source": { "name": "eu", "answers": source_answers, "active_topics": 1 },
+            "destination": { "name": "us", "answers": true, "active_topics": 0 },
+            "loss": { "text": loss },
+            "findings": [],
+        });
+        let report = json!({ "mirrors": [verdict] }).to_string().into_bytes();
+        let verdicts: VerdictsSource =
+            Arc::new(move || Box::pin(std::future::ready(report.clone())));
+
+        let (_server, addr) =
+            served_with(healthy(1), Vec::new(), Access::default(), Some(verdicts)).await;
+        document(&format!("http://{addr}/")).await
+    };
+    let is_green = |page: &str| page.contains(r#"<body data-health="good""#);
+
+    let page = opened_with(true, "at most 1204 records from the last 1 s").await;
+    let loss = "If the source died now, at most 1204 records from the last 1 s would be missing.";
+    assert!(
+        text(&page, "headline").ends_with(loss) && is_green(&page),
+        "{page}"
+    );
+
+    let page = opened_with(false, "an unknown number of records from the last 300 s").await;
+    let loss = "If you failed over now, an unknown number of records from the last 300 s would be missing.";
     assert!(text(&page, "headline").ends_with(loss), "{page}");
+
+    assert!(!is_green(&opened(healthy(1), Access::default(), "").await));
 }
 
 #[tokio::test]
@@ -461,7 +498,7 @@ async fn the_first_line_has_the_figures_of_other_processes() {
     let page = document(&format!("http://{addr}/")).await;
     assert_eq!(
         text(&page, "headline"),
-        "3 of 4 partitions mirror: the source does not answer. If you failed over now, at least 1,200 records would be missing."
+        "3 of 4 partitions mirror: the source does not answer. The loss of a failover is not known yet."
     );
     for words in [
         "the source does not answer process us-3.",

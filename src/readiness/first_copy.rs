@@ -1,5 +1,4 @@
-//! Counts the offsets that the copies lack: their lag, and the rest of their first copy. Must not
-//! send a request.
+//! Counts the offsets that the first copy of a topic still lacks. Must not send a request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +21,6 @@ pub(crate) struct CopyProgress<'l> {
 }
 
 impl CopyProgress<'_> {
-    /// The offsets that only the source has; `None` unless the source has shown all these topics.
-    pub(crate) fn lag(&self, topics: &[Arc<str>]) -> Option<i64> {
-        topics.iter().try_fold(0_i64, |lag, topic| {
-            let source_ends = self.ends.source.get(topic)?;
-            Some(lag.saturating_add(self.missing_below(topic, source_ends)))
-        })
-    }
-
     /// The sum of the ends of all copies.
     pub(crate) fn copied(&self) -> i64 {
         let topics = self.ends.destination.values();
@@ -91,34 +82,6 @@ mod tests {
             .map(of_topic),
             active_at_source,
         }
-    }
-
-    #[test]
-    fn the_lag_is_an_upper_limit_of_the_loss_or_unknown() {
-        let orders: [Arc<str>; 1] = ["orders".into()];
-        let active = orders.clone().into();
-        let cases: [(_, Row, Row, _); 7] = [
-            ("a lag", Some(&[10, 20]), Some(&[7, 16]), Some(7)),
-            ("equal ends", Some(&[10]), Some(&[10]), Some(0)),
-            ("empty logs", Some(&[0]), Some(&[0]), Some(0)),
-            ("a copy is ahead", Some(&[10, 5]), Some(&[7, 9]), Some(3)),
-            ("a new partition", Some(&[10, 5]), Some(&[10]), Some(5)),
-            ("an unknown copy", Some(&[10]), None, Some(10)),
-            ("an unknown source", None, Some(&[10]), None),
-        ];
-        for (case, source, destination, expected) in cases {
-            assert_eq!(
-                logs(source, destination, &active).lag(&orders),
-                expected,
-                "{case}"
-            );
-        }
-
-        let none_active = BTreeSet::new();
-        assert_eq!(
-            logs(Some(&[10]), Some(&[10]), &none_active).lag(&orders),
-            Some(10)
-        );
     }
 
     #[test]

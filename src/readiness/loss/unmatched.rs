@@ -15,6 +15,9 @@ use truemirror_verify::zip::ZipReader;
 /// The most offsets that are compared. Earlier records are counted by their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
 
+/// The offsets that an estimate compares between two turns.
+const ESTIMATED_OFFSETS: i64 = 1_000;
+
 /// The search for the last record reads this many offsets at the end of the logs, and the next
 /// number if they have no record. A log can end with markers and aborted records.
 const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
@@ -25,46 +28,106 @@ pub(super) struct Overlap {
     pub(super) logs: BySide<Log>,
     pub(super) starts: BySide<i64>,
     pub(super) end_offset: i64,
+    /// The source still has the leader epoch of the copied records.
+    pub(super) is_confirmed: bool,
 }
 
 impl Overlap {
-    /// The count if nothing can be compared.
-    pub(super) fn upper_limit(&self) -> Count {
-        let offsets = self.end_offset.saturating_sub(self.starts.source);
+    /// The upper bound if both logs are only known to agree below `agreed_end`.
+    pub(super) fn offsets_behind(&self, agreed_end: i64) -> Count {
+        let offsets = self
+            .end_offset
+            .saturating_sub(agreed_end.max(self.starts.source));
         Count::up_to(offsets.max(0))
     }
 
-    pub(super) async fn count_unmatched(&self, state: PartitionState) -> Result<Count, Unread> {
-        // Unless the partition is FAILED, an equal last record stands for all records before it.
-        if state != PartitionState::Failed && self.has_equal_last_record().await? {
-            return Ok(Count::exactly(0));
-        }
+    /// An upper bound from a few records: those in front of the `candidates` for the end of the
+    /// agreement.
+    pub(super) async fn estimate_unmatched(
+        &self,
+        state: PartitionState,
+        candidates: Vec<i64>,
+    ) -> Result<Count, Unread> {
+        // Somebody may have deleted the first records of a FAILED copy.
+        let missing_start = match state {
+            PartitionState::Failed => self.starts.destination.saturating_sub(self.starts.source),
+            _ => 0,
+        };
 
-        let range = self.last_offsets(COMPARED_OFFSETS, self.starts.source);
+        for candidate in candidates {
+            if let Some(tombstones) = self.doubt_near_equal_record(candidate).await? {
+                let missing_start = Count::up_to(missing_start.max(0));
+                let counts = [self.offsets_behind(candidate), tombstones, missing_start];
+                return Ok(counts.into_iter().sum());
+            }
+        }
+        Ok(self.offsets_behind(0))
+    }
+
+    /// An upper bound between two turns, from the last offsets in front of `recorded_end`. One equal
+    /// record is not enough there: a log that has lost the marker of a transaction lacks its
+    /// records, also in front of equal ones.
+    pub(super) async fn estimate_between_turns(
+        &self,
+        state: PartitionState,
+        recorded_end: i64,
+    ) -> Result<Count, Unread> {
+        let end = recorded_end.clamp(self.starts.source.min(self.end_offset), self.end_offset);
+        let in_front = self.count_before(end, ESTIMATED_OFFSETS, state).await?;
+        let in_front = Count {
+            least: 0,
+            ..in_front
+        };
+        Ok([in_front, self.offsets_behind(end)].into_iter().sum())
+    }
+
+    /// For a copy whose equal last record stands for all records before it.
+    pub(super) async fn count_unless_equal_at_end(
+        &self,
+        state: PartitionState,
+    ) -> Result<Count, Unread> {
+        match self.doubt_near_equal_record(self.end_offset).await? {
+            Some(tombstones) => Ok(tombstones),
+            None => self.count_unmatched(state).await,
+        }
+    }
+
+    pub(super) async fn count_unmatched(&self, state: PartitionState) -> Result<Count, Unread> {
+        self.count_before(self.end_offset, COMPARED_OFFSETS, state)
+            .await
+    }
+
+    /// The count in front of `end`, by a comparison of so many `offsets`.
+    async fn count_before(
+        &self,
+        end: i64,
+        offsets: i64,
+        state: PartitionState,
+    ) -> Result<Count, Unread> {
+        let range = last_offsets(self.starts.source..end, offsets);
         let earlier_offsets = range.start.saturating_sub(self.starts.source);
         let matches = self.compare(range).await?;
         Ok(matches.count(earlier_offsets, state))
     }
 
-    async fn has_equal_last_record(&self) -> Result<bool, Unread> {
+    /// `None` if the copy lacks the source's last record in front of `end`. Otherwise the
+    /// tombstones near that record that only the source has.
+    async fn doubt_near_equal_record(&self, end: i64) -> Result<Option<Count>, Unread> {
         let common_start = self.starts.source.max(self.starts.destination);
+        let mut matches = Matches::default();
         for window in WINDOWS {
-            let range = self.last_offsets(window, common_start);
-            let matches = self.compare(range.clone()).await?;
-            if let Some(is_equal) = matches.last_is_equal {
-                return Ok(is_equal);
-            }
-            if range.start <= common_start {
+            let range = last_offsets(common_start..end, window);
+            matches = self.compare(range.clone()).await?;
+            if matches.last_is_equal.is_some() || range.start <= common_start {
                 break;
             }
         }
 
         // A copy that begins behind the source's end has none of the source's records.
-        Ok(self.starts.destination <= self.end_offset)
-    }
-
-    fn last_offsets(&self, count: i64, lowest: i64) -> Range<i64> {
-        self.end_offset.saturating_sub(count).max(lowest)..self.end_offset
+        let is_equal = matches
+            .last_is_equal
+            .unwrap_or(self.starts.destination <= end);
+        Ok(is_equal.then_some(Count::up_to(matches.tombstones)))
     }
 
     async fn compare(&self, range: Range<i64>) -> Result<Matches, Unread> {
@@ -83,7 +146,11 @@ impl Overlap {
                 // A record that only the copy has is no loss.
                 (None, _) => {}
                 // Each side removes old tombstones at its own time.
-                (Some(record), None) if record.value.is_none() => {}
+                (Some(record), None) if record.value.is_none() => {
+                    if !self.is_confirmed {
+                        matches.tombstones = matches.tombstones.saturating_add(1);
+                    }
+                }
                 _ => matches.add(pair.is_equal()),
             }
         }
@@ -91,10 +158,16 @@ impl Overlap {
     }
 }
 
+fn last_offsets(range: Range<i64>, count: i64) -> Range<i64> {
+    range.end.saturating_sub(count).max(range.start)..range.end
+}
+
 /// Which records of the source in a range the copy has.
 #[derive(Debug, Default)]
 struct Matches {
     unmatched: i64,
+    /// The tombstones that only the source has. The copy may have removed them, or never had them.
+    tombstones: i64,
     /// Both are `None` if the source has no record in the range.
     first_is_equal: Option<bool>,
     last_is_equal: Option<bool>,
@@ -118,6 +191,7 @@ impl Matches {
         } else {
             earlier_offsets
         };
+        let in_doubt = in_doubt.saturating_add(self.tombstones);
         Count {
             least: self.unmatched,
             most: Some(self.unmatched.saturating_add(in_doubt)),
@@ -128,6 +202,16 @@ impl Matches {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_tombstone_counts_only_in_the_upper_bound() {
+        let mut matches = Matches {
+            tombstones: 2,
+            ..Matches::default()
+        };
+        matches.add(true);
+        assert_eq!(matches.count(0, PartitionState::Stopped), Count::up_to(2));
+    }
 
     #[test]
     fn offsets_in_front_of_the_comparison_count_unless_an_equal_record_follows_them() {

@@ -1,0 +1,358 @@
+//! The end of `stop --wait`: requests the recorded results of the stopped topics, and words them.
+//! Must not count records: the mirror's coordinator does.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::forecast::Count;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::state_topic::stop::{Ending, SourceAtEnd, StopResult, StoppedPartition};
+use truemirror_readiness::LossReport;
+use truemirror_terminal::output::counted;
+use truemirror_wire::mirror_rpc::DescribeStopsRequest;
+
+use super::server::{OperateError, Server, ServerArgs};
+
+pub(super) const DEAD_SOURCE: &str = "\
+    WARNING: the source does not answer. The copy can lack its newest records, partitions and \
+    topics, and can have a transaction in only some of its partitions. Groups read some records \
+    again, and new groups have no offsets. Check the results of exactly-once applications.\n";
+
+/// The coordinator records a result within seconds of the stop.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The most partitions that a summary names.
+const NAMED_PARTITIONS: usize = 5;
+
+/// The results of the topics of one command. A topic has none after a switch, after a stop by an
+/// older version, and after `recover` has acknowledged its shortfall.
+#[derive(Debug, Default)]
+pub(super) struct Results {
+    topics: BTreeMap<Arc<str>, StopResult>,
+    /// Why the result of some topics is missing, although they must have one.
+    error: Option<String>,
+}
+
+/// One partition with its name.
+#[derive(Clone, Copy)]
+struct NamedPartition<'r> {
+    topic: &'r str,
+    index: i32,
+    stopped: &'r StoppedPartition,
+}
+
+#[derive(Serialize)]
+pub(super) struct ResultJson<'r> {
+    mirror: &'r str,
+    writable: bool,
+    source_answered: Option<bool>,
+    loss: LossReport,
+    partitions: Vec<PartitionJson<'r>>,
+}
+
+#[derive(Serialize)]
+struct PartitionJson<'r> {
+    topic: &'r str,
+    partition: i32,
+    end_offset: i64,
+    source_end_offset: Option<i64>,
+    ending: &'static str,
+    open_transactions: i32,
+    loss: LossReport,
+}
+
+impl Results {
+    /// Waits until each running stop of these topics has its result.
+    pub(super) async fn request(server: &ServerArgs, mirror: &str, topics: &[Arc<str>]) -> Self {
+        let topics = topics.iter().cloned().collect();
+        let listener = ServerArgs {
+            timeout: RESULT_TIMEOUT,
+            ..server.clone()
+        };
+
+        let deadline = Instant::now() + RESULT_TIMEOUT;
+        loop {
+            let results = match Self::request_once(&listener, mirror, &topics).await {
+                Ok(Some(results)) => results,
+                Ok(None) => return Self::failed("the process has an older version".to_owned()),
+                Err(error) => Self::failed(error.first_line()),
+            };
+            if results.error.is_none() || Instant::now() >= deadline {
+                return results;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn request_once(
+        listener: &ServerArgs,
+        mirror: &str,
+        topics: &BTreeSet<Arc<str>>,
+    ) -> Result<Option<Self>, OperateError> {
+        let request = DescribeStopsRequest {
+            mirror_name: mirror.into(),
+        };
+        let server = Server::connect(listener).await?;
+        let Some(response) = server.call_if_known("result", &request).await? else {
+            return Ok(None);
+        };
+
+        let mut results = Self::default();
+        for described in response.topics {
+            let name = described.topic_name;
+            if !topics.contains(&name) {
+                continue;
+            }
+            match described.stop.into_note().result {
+                Some(result) => results.topics.extend([(name, result)]),
+                None => results.error = Some(format!("topic {name} has none yet")),
+            }
+        }
+        Ok(Some(results))
+    }
+
+    fn failed(error: String) -> Self {
+        Self {
+            topics: BTreeMap::new(),
+            error: Some(error),
+        }
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = NamedPartition<'_>> {
+        self.topics.iter().flat_map(|(topic, result)| {
+            let partitions = result.partitions.iter();
+            partitions.map(|(index, stopped)| NamedPartition {
+                topic,
+                index: *index,
+                stopped,
+            })
+        })
+    }
+
+    fn loss(&self) -> Loss {
+        let is_incomplete = self.error.is_some() || self.topics.is_empty();
+        let unreported = is_incomplete.then(|| Loss::unknown(Unknown::Unreported));
+        let losses = self.topics.values().map(StopResult::loss);
+        losses.chain(unreported).sum()
+    }
+
+    /// Notes that a process of an older version has stopped one of these topics, which were copied
+    /// until this command.
+    pub(super) fn expect(&mut self, ended_copies: &[Arc<str>]) {
+        let mut names = ended_copies.iter();
+        if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {
+            let error = format!("the process that has stopped topic {name} has recorded none");
+            self.error.get_or_insert(error);
+        }
+    }
+
+    /// The worst news of the source among all topics; `None` without a result.
+    pub(super) fn source(&self) -> Option<SourceAtEnd> {
+        self.topics.values().map(|result| result.source).max()
+    }
+
+    /// The result in one line, and a line for each of the worst partitions.
+    pub(super) fn summary(&self, mirror: &str) -> String {
+        let source = match self.source() {
+            Some(SourceAtEnd::Listed) => "the source has answered",
+            Some(SourceAtEnd::Hindered) => "the source is alive, but truemirror cannot read it",
+            Some(SourceAtEnd::Silent) => "the source does not answer",
+            None if self.error.is_some() => return String::new(),
+            None => {
+                return format!(
+                    "mirror {mirror}: this command has ended no copy, and no earlier result is \
+                     recorded\n"
+                );
+            }
+        };
+        let mut lines = vec![format!(
+            "mirror {mirror}: {source}; left at the source: {}",
+            self.loss()
+        )];
+
+        let mut worst: Vec<_> = self.partitions().collect();
+        worst.retain(|partition| partition.stopped.falls_short());
+        worst.sort_by_key(|partition| Reverse(partition.stopped.gravity()));
+        lines.extend(worst.iter().take(NAMED_PARTITIONS).map(partition_line));
+        if let more @ 1.. = worst.len().saturating_sub(NAMED_PARTITIONS) {
+            let more = counted(more, "more partition");
+            lines.push(format!(
+                "  {more}; repeat the command with --json to see all"
+            ));
+        }
+        lines.join("\n") + "\n"
+    }
+
+    pub(super) fn warnings(&self, mirror: &str) -> String {
+        let mut text = String::new();
+        if let Some(error) = &self.error {
+            text.push_str(&format!(
+                "WARNING: the result of the stop is unknown, so the copy can lack records: \
+                 {error}. Run truemirror status.\n"
+            ));
+        }
+        if self.source() == Some(SourceAtEnd::Silent) {
+            text.push_str(DEAD_SOURCE);
+        }
+
+        let short_topics = self.topics.values().filter(|result| result.falls_short());
+        if let count @ 1.. = short_topics.count() {
+            text.push_str(&format!(
+                "WARNING: the copy of {} lacks records of the source, or can lack some. Keep them \
+                 at the source. truemirror status --mirror {mirror} shows this until you \
+                 acknowledge it.\n",
+                counted(count, "topic")
+            ));
+        }
+        text
+    }
+
+    /// Says why the copies count as incomplete: they lack more decided records than `max_loss`.
+    pub(super) fn owed_above(&self, max_loss: Option<u64>) -> Option<String> {
+        let owed = self.topics.values().map(StopResult::owed_records);
+        let owed = Count::up_to(owed.fold(0, i64::saturating_add));
+        (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
+            format!(
+                "writable, but incomplete: the source answers, and has records from before the \
+                 stop that the copy lacks ({owed}). Decide about them before you start the \
+                 clients at the destination"
+            )
+        })
+    }
+
+    pub(super) fn json<'r>(&'r self, mirror: &'r str, writable: bool) -> ResultJson<'r> {
+        let partitions = self.partitions().map(|partition| PartitionJson {
+            topic: partition.topic,
+            partition: partition.index,
+            end_offset: partition.stopped.end_offset,
+            source_end_offset: partition.stopped.source_end_offset,
+            ending: ending_name(partition.stopped.ending),
+            open_transactions: partition.stopped.open_transactions,
+            loss: partition.stopped.loss().into(),
+        });
+        ResultJson {
+            mirror,
+            writable,
+            source_answered: self.source().map(|source| source != SourceAtEnd::Silent),
+            loss: self.loss().into(),
+            partitions: partitions.collect(),
+        }
+    }
+}
+
+fn partition_line(partition: &NamedPartition<'_>) -> String {
+    let NamedPartition {
+        topic,
+        index,
+        stopped,
+    } = partition;
+
+    let mut line = format!(
+        "  {topic}-{index} ends at offset {} and lacks {}",
+        stopped.end_offset,
+        stopped.loss()
+    );
+    line.push_str(match stopped.ending {
+        Ending::CaughtUp if stopped.most_records > Some(0) => ", written during the stop",
+        Ending::Halted => "; it was PAUSED or FAILED",
+        Ending::GivenUp => "; the log of truemirror has the cause",
+        Ending::CaughtUp | Ending::SourceSilent | Ending::Unreported | Ending::Uncopied => "",
+    });
+    if let Ok(count @ 1..) = usize::try_from(stopped.open_transactions) {
+        let transactions = counted(count, "open transaction");
+        line.push_str(&format!("; the copy leaves out {transactions}"));
+    }
+    line
+}
+
+const fn ending_name(ending: Ending) -> &'static str {
+    match ending {
+        Ending::CaughtUp => "caught-up",
+        Ending::SourceSilent => "source-silent",
+        Ending::GivenUp => "given-up",
+        Ending::Halted => "paused-or-failed",
+        Ending::Unreported => "unreported",
+        Ending::Uncopied => "not-copied",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn results(source: SourceAtEnd, partitions: Vec<StoppedPartition>) -> Results {
+        let result = StopResult {
+            source,
+            partitions: (0..).zip(partitions).collect(),
+            ..StopResult::default()
+        };
+        Results {
+            topics: [("orders".into(), result)].into(),
+            error: None,
+        }
+    }
+
+    fn lacking(records: i64, ending: Ending) -> StoppedPartition {
+        StoppedPartition {
+            source_end_offset: Some(100 + records),
+            least_records: records,
+            most_records: Some(records),
+            decided_records: records,
+            ..StoppedPartition::at(100, ending)
+        }
+    }
+
+    #[test]
+    fn the_summary_names_the_worst_partitions_first() {
+        let lacks = [0, 3, 40, 1, 2, 5, 4].map(|records| lacking(records, Ending::Halted));
+        let summary = results(SourceAtEnd::Listed, lacks.to_vec()).summary("east");
+
+        let lines: Vec<_> = summary.lines().collect();
+        assert_eq!(
+            [lines[0], lines[1], lines[6]],
+            [
+                "mirror east: the source has answered; left at the source: 55 records",
+                "  orders-2 ends at offset 100 and lacks 40 records; it was PAUSED or FAILED",
+                "  1 more partition; repeat the command with --json to see all",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_limit_allows_owed_records_and_a_dead_source_only_warns() {
+        let given_up = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
+        for (max_loss, is_incomplete) in [(None, true), (Some(39), true), (Some(40), false)] {
+            assert_eq!(
+                given_up.owed_above(max_loss).is_some(),
+                is_incomplete,
+                "{max_loss:?}"
+            );
+        }
+
+        let dead = results(
+            SourceAtEnd::Silent,
+            vec![StoppedPartition::at(100, Ending::SourceSilent)],
+        );
+        assert_eq!(dead.owed_above(None), None);
+        assert!(dead.warnings("east").starts_with(DEAD_SOURCE));
+    }
+
+    #[test]
+    fn a_missing_result_is_an_unknown_loss_and_a_warning() {
+        let complete = results(SourceAtEnd::Listed, vec![lacking(0, Ending::CaughtUp)]);
+        assert_eq!(
+            (complete.loss(), complete.warnings("east")),
+            (Loss::NONE, String::new())
+        );
+
+        let mut partial = complete;
+        partial.expect(&["orders".into(), "invoices".into()]);
+        assert_eq!(partial.loss().records().most, None);
+        assert!(partial.warnings("east").contains("is unknown"));
+    }
+}

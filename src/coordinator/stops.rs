@@ -1,0 +1,63 @@
+//! Reads the notes about the stops of a mirror. Must not judge them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::stop::StopNote;
+
+use super::model::ReadModel;
+
+/// The facts that decide how long a stop waits for its source. Both are false without a note.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SourceWait {
+    /// The source has answered during the stop.
+    pub has_answered: bool,
+    /// An operator has ended the wait.
+    pub is_abandoned: bool,
+}
+
+impl ReadModel {
+    /// The notes about stops, by topic.
+    #[doc(hidden)]
+    pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
+        self.pick_stops(mirror, Note::stop)
+    }
+
+    /// The topics whose stop has no result yet.
+    #[doc(hidden)]
+    pub fn running_stops(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
+        self.pick_stops(mirror, |note| {
+            note.stop().filter(|stop| stop.result.is_none())
+        })
+    }
+
+    fn pick_stops(
+        &self,
+        mirror: &Arc<str>,
+        pick: fn(&Note) -> Option<&StopNote>,
+    ) -> BTreeMap<Arc<str>, StopNote> {
+        let mut stops = self.note_values(NoteKind::Stop, mirror, pick);
+
+        // A process of an older version starts a topic, and leaves the note of its last stop.
+        stops.retain(|topic, _| {
+            let record = self.topic(mirror, topic);
+            record.is_none_or(|record| record.desired == DesiredState::Stopped)
+        });
+        stops
+    }
+
+    #[doc(hidden)]
+    pub fn source_wait(&self, mirror: &Arc<str>, topic: &Arc<str>) -> SourceWait {
+        let key = NoteKind::Stop.of(mirror, topic);
+        let wait = self.with_mirror_shard(mirror, |shard| {
+            let stop = shard.notes().get(&key)?.stop()?;
+            Some(SourceWait {
+                has_answered: stop.source_has_answered,
+                is_abandoned: stop.is_abandoned,
+            })
+        });
+        wait.flatten().unwrap_or_default()
+    }
+}

@@ -1,0 +1,233 @@
+//! The loss of a failover, in records and in time. Every command, the page and the metrics show
+//! this value. Must not measure it.
+
+use std::fmt;
+use std::iter::Sum;
+use std::time::Duration;
+
+use super::forecast::Count;
+
+/// The records of the source that its copy lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Loss {
+    records: Count,
+    /// The source got all of these records within this time; `None` if that is unknown.
+    time: Option<Duration>,
+    /// Topics and partitions that truemirror has not listed yet can be older by this time.
+    unlisted_time: Duration,
+    /// Set if and only if `records` has no upper bound.
+    unknown: Option<Unknown>,
+}
+
+/// Why a loss has no upper bound. A sum keeps the first reason in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unknown {
+    StatesUnread,
+    SourceSilent,
+    DestinationSilent,
+    OtherSource,
+    TopicsLeftOut,
+    NoLeader,
+    NotCopied,
+    NotCompared,
+    Unreported,
+    TooManyPartitions,
+}
+
+impl Loss {
+    /// The copy has every record.
+    pub const NONE: Self = Self {
+        records: Count {
+            least: 0,
+            most: Some(0),
+        },
+        time: Some(Duration::ZERO),
+        unlisted_time: Duration::ZERO,
+        unknown: None,
+    };
+
+    /// `age` is the time since the copy was last seen to have every offset of its source. `reason`
+    /// counts only if `records` has no upper bound.
+    pub fn new(records: Count, age: Option<Duration>, reason: Unknown) -> Self {
+        match records.most {
+            Some(0) => Self::NONE,
+            most => Self {
+                records,
+                time: age,
+                unlisted_time: Duration::ZERO,
+                unknown: most.is_none().then_some(reason),
+            },
+        }
+    }
+
+    /// Neither the records nor their time are known.
+    pub fn unknown(reason: Unknown) -> Self {
+        Self::new(Count::UNKNOWN, None, reason)
+    }
+
+    /// The same loss at a source that does not list its topics. It can have got new topics and
+    /// partitions since the last refresh.
+    pub fn with_unlisted(self, refresh_interval: Duration) -> Self {
+        let unlisted = Self {
+            unlisted_time: refresh_interval,
+            ..Self::new(Count::UNKNOWN, self.time, Unknown::SourceSilent)
+        };
+        [self, unlisted].into_iter().sum()
+    }
+
+    pub const fn records(self) -> Count {
+        self.records
+    }
+
+    /// The upper bound of the time in which the source got the missing records.
+    pub fn time(self) -> Option<Duration> {
+        Some(self.time?.saturating_add(self.unlisted_time))
+    }
+
+    pub const fn why_unknown(self) -> Option<Unknown> {
+        self.unknown
+    }
+
+    /// True if the missing records are surely not older than `limit`.
+    pub fn is_within_time(self, limit: Duration) -> bool {
+        self.time().is_some_and(|time| time <= limit)
+    }
+}
+
+impl Sum for Loss {
+    fn sum<I: Iterator<Item = Self>>(losses: I) -> Self {
+        losses.fold(Self::NONE, |sum, loss| Self {
+            records: [sum.records, loss.records].into_iter().sum(),
+            time: sum.time.zip(loss.time).map(|(left, right)| left.max(right)),
+            unlisted_time: sum.unlisted_time.max(loss.unlisted_time),
+            unknown: sum.unknown.into_iter().chain(loss.unknown).min(),
+        })
+    }
+}
+
+/// A phrase such as "at most 12 records from the last 2 s".
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = |count| if count == 1 { "record" } else { "records" };
+        match (self.records.least, self.records.most) {
+            (_, Some(0)) => return f.write_str("no record"),
+            (0, Some(most)) => write!(f, "at most {most} {}", noun(most))?,
+            (least, Some(most)) if least == most => write!(f, "{most} {}", noun(most))?,
+            (least, Some(most)) => write!(f, "{least} to {most} records")?,
+            (0, None) => f.write_str("an unknown number of records")?,
+            (least, None) => write!(f, "at least {least} {}", noun(least))?,
+        }
+
+        if let Some((listed, longest)) = self.time.zip(self.time()) {
+            write!(f, " from the last {}", rounded_up(listed))?;
+            if longest > listed {
+                let longest = rounded_up(longest);
+                write!(f, ", or {longest} in new topics and partitions")?;
+            }
+        }
+        match self.unknown {
+            Some(reason) => write!(f, " ({reason})"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A time in words that is never shorter than the true one.
+fn rounded_up(time: Duration) -> String {
+    let seconds = time.as_millis().div_ceil(1_000).max(1);
+    match seconds {
+        ..600 => format!("{seconds} s"),
+        600..36_000 => format!("{} min", seconds.div_ceil(60)),
+        _ => format!("{} h", seconds.div_ceil(3_600)),
+    }
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::StatesUnread => "a state topic is not read to its end",
+            Self::SourceSilent => "no answer from the source",
+            Self::DestinationSilent => "no answer from the destination",
+            Self::OtherSource => "the source is not the one that was copied",
+            Self::TopicsLeftOut => "the mirror does not copy all of its topics",
+            Self::NoLeader => "no answer from the leader of a partition",
+            Self::NotCopied => "the mirror has not begun to copy a topic",
+            Self::NotCompared => "a copy may differ from its source",
+            Self::Unreported => "no report from the process that had a partition",
+            Self::TooManyPartitions => "too many partitions for one result",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn loss(least: i64, most: Option<i64>, millis: Option<u64>) -> Loss {
+        let age = millis.map(Duration::from_millis);
+        Loss::new(Count { least, most }, age, Unknown::SourceSilent)
+    }
+
+    #[test]
+    fn the_words_have_each_bound_and_never_a_shorter_time() {
+        for (loss, expected) in [
+            (loss(0, Some(0), None), "no record"),
+            (loss(1, Some(1), None), "1 record"),
+            (
+                loss(0, Some(40), Some(1_001)),
+                "at most 40 records from the last 2 s",
+            ),
+            (
+                loss(3, Some(40), Some(600_001)),
+                "3 to 40 records from the last 11 min",
+            ),
+            (
+                loss(3, None, None),
+                "at least 3 records (no answer from the source)",
+            ),
+            (
+                loss(0, None, Some(0)),
+                "an unknown number of records from the last 1 s (no answer from the source)",
+            ),
+        ] {
+            assert_eq!(loss.to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn one_unknown_part_removes_the_upper_bounds_of_a_sum_and_keeps_its_lower_bound() {
+        let known = loss(3, Some(5), Some(2_000));
+        let sum = |other| [known, other].into_iter().sum::<Loss>();
+
+        assert_eq!(
+            sum(loss(1, Some(1), Some(9))),
+            loss(4, Some(6), Some(2_000))
+        );
+        assert_eq!(sum(loss(0, Some(0), None)), known);
+        assert_eq!(sum(loss(0, None, Some(9))), loss(3, None, Some(2_000)));
+        assert_eq!(sum(loss(0, Some(1), None)), loss(3, Some(6), None));
+    }
+
+    #[test]
+    fn the_time_of_a_silent_source_covers_the_topics_since_its_last_listing() {
+        let silent = loss(0, None, Some(2_000)).with_unlisted(Duration::from_secs(30));
+
+        assert_eq!(silent.time(), Some(Duration::from_secs(32)));
+        assert_eq!(
+            silent.to_string(),
+            "an unknown number of records from the last 2 s, or 32 s in new topics and partitions \
+             (no answer from the source)"
+        );
+        assert_eq!(
+            Loss::NONE.with_unlisted(Duration::ZERO).records().most,
+            None
+        );
+    }
+
+    #[test]
+    fn no_limit_passes_on_an_unknown_loss() {
+        let unknown = Loss::unknown(Unknown::Unreported);
+        assert!(!unknown.records().is_within(u64::MAX));
+        assert!(!unknown.is_within_time(Duration::MAX));
+    }
+}

@@ -1,0 +1,352 @@
+//! Judges the records that a stop has left at the source. Must not read a log.
+
+use std::cmp::Reverse;
+
+use super::forecast::Count;
+use super::loss::{Loss, Unknown};
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::stop::{Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition};
+use crate::state_topic::values::TopicValue;
+
+/// The most partitions of one result. They take a quarter of a broker's default limit for a batch.
+const STORED_PARTITIONS: usize = 4_000;
+
+/// The log of the source behind a stopped copy, as it was read at the end of the stop.
+#[derive(Clone, Copy, Debug)]
+pub struct SourceTail {
+    /// The high watermark, or the first offset that the way back has written.
+    pub end_offset: i64,
+    pub records: Count,
+    /// The records below [`StoppedPartition::decided_end`], if they were counted.
+    pub decided_records: Option<i64>,
+    pub open_transactions: i32,
+}
+
+impl StoppedPartition {
+    /// A copy that ends at `end_offset`, before anything is known about its source.
+    pub const fn at(end_offset: i64, ending: Ending) -> Self {
+        Self {
+            ending,
+            end_offset,
+            source_end_offset: None,
+            decided_end: Some(0),
+            least_records: 0,
+            most_records: None,
+            decided_records: 0,
+            open_transactions: 0,
+            age: None,
+        }
+    }
+
+    /// A partition of the source that the destination never got. `ending` is that of the other
+    /// partitions of its topic.
+    pub const fn without_copy(ending: Ending, last_stable_offset: i64) -> Self {
+        Self {
+            decided_end: Some(last_stable_offset),
+            decided_records: last_stable_offset,
+            ..Self::at(0, ending)
+        }
+    }
+
+    /// Narrows the owner's bounds by a later read of the source.
+    pub fn with_tail(self, tail: SourceTail) -> Self {
+        // A shorter log has lost records since, or a way back has removed them. It no longer shows
+        // the records that the stop has left.
+        if tail.end_offset < self.source_end_offset.unwrap_or(self.end_offset) {
+            return self;
+        }
+
+        // Only the owner knows that the logs agree below the end of the copy. The read says nothing
+        // about these offsets.
+        let is_prefix = self.most_records.is_some() || self.end_offset == 0;
+        Self {
+            source_end_offset: Some(tail.end_offset),
+            least_records: tail.records.least,
+            most_records: if is_prefix { tail.records.most } else { None },
+            decided_records: tail.decided_records.unwrap_or(self.decided_records),
+            open_transactions: self.open_transactions.max(tail.open_transactions),
+            // A source that answers can have got records during the stop.
+            age: None,
+            ..self
+        }
+    }
+
+    /// The same copy, if the leader at the source has not answered at the end of the stop.
+    /// Producers may have gone on writing there.
+    pub const fn with_unread_tail(self) -> Self {
+        Self {
+            source_end_offset: None,
+            most_records: None,
+            age: None,
+            ..self
+        }
+    }
+
+    /// Orders partitions by the records that they are known to lack, and then by those that they
+    /// may lack.
+    pub fn gravity(&self) -> impl Ord + use<> {
+        let known = self.least_records.max(self.decided_records);
+        let possible = self.most_records.unwrap_or(i64::MAX);
+        (known, possible, self.open_transactions, self.age)
+    }
+
+    pub fn loss(&self) -> Loss {
+        let records = Count {
+            least: self.least_records,
+            most: self.most_records,
+        };
+        let reason = match (self.ending, self.source_end_offset) {
+            (Ending::Unreported, _) => Unknown::Unreported,
+            (_, None) => Unknown::SourceSilent,
+            (Ending::Uncopied, Some(_)) => Unknown::NotCopied,
+            (_, Some(_)) => Unknown::NotCompared,
+        };
+        Loss::new(records, self.age, reason)
+    }
+
+    /// True if the copy lacks records, or may lack some.
+    pub fn falls_short(&self) -> bool {
+        self.most_records != Some(0) || self.open_transactions > 0
+    }
+}
+
+impl StopNote {
+    /// True if the stop has a result that an operator must acknowledge.
+    pub fn falls_short(&self) -> bool {
+        self.result.as_ref().is_some_and(StopResult::falls_short)
+    }
+}
+
+impl StopResult {
+    /// Keeps only the worst partitions of a huge topic, so that its note fits into a record.
+    pub fn abridged(self) -> Self {
+        let mut partitions = Vec::from_iter(self.partitions);
+        partitions.sort_by_key(|(_, partition)| Reverse(partition.gravity()));
+        let omitted = partitions.split_off(partitions.len().min(STORED_PARTITIONS));
+
+        Self {
+            partitions: partitions.into_iter().collect(),
+            omits_shortfalls: omitted.iter().any(|(_, partition)| partition.falls_short()),
+            ..self
+        }
+    }
+
+    pub fn loss(&self) -> Loss {
+        let omitted = self
+            .omits_shortfalls
+            .then(|| Loss::unknown(Unknown::TooManyPartitions));
+        let losses = self.partitions.values().map(StoppedPartition::loss);
+        let of_copies: Loss = losses.chain(omitted).sum();
+
+        match self.source {
+            SourceAtEnd::Listed => of_copies,
+            SourceAtEnd::Silent if !self.partitions.is_empty() => {
+                of_copies.with_unlisted(self.refresh_interval)
+            }
+            SourceAtEnd::Silent | SourceAtEnd::Hindered => {
+                let later_writes = Loss::unknown(Unknown::SourceSilent);
+                [of_copies, later_writes].into_iter().sum()
+            }
+        }
+    }
+
+    pub fn open_transactions(&self) -> i32 {
+        let counts = self.partitions.values().map(|end| end.open_transactions);
+        counts.fold(0, i32::saturating_add)
+    }
+
+    /// True if an operator must learn of this result.
+    pub fn falls_short(&self) -> bool {
+        self.source != SourceAtEnd::Listed
+            || self.partitions.values().any(StoppedPartition::falls_short)
+    }
+
+    /// The upper bound of the records that the stop should have copied: the source had decided them
+    /// before the stop, and still answers. An operator knows that a PAUSED or FAILED partition is
+    /// not copied.
+    pub fn owed_records(&self) -> i64 {
+        if self.source == SourceAtEnd::Silent {
+            return 0;
+        }
+
+        let partitions = self.partitions.values();
+        partitions
+            .filter(|partition| partition.ending != Ending::Halted)
+            .map(|partition| partition.decided_records)
+            .fold(0, i64::saturating_add)
+    }
+
+    /// True if the way back has settled a loss of which the stop knew no record. The pair has then
+    /// compared both logs: they were equal, or a rescue topic has the difference and is a task of
+    /// its own. `record` is the stopped topic, and `was_repaired` says that the pair has removed
+    /// records at the old source.
+    pub fn is_settled_by(
+        &self,
+        record: &TopicValue,
+        pair_record: &TopicValue,
+        was_repaired: bool,
+    ) -> bool {
+        let has_later_turn = pair_record.turn > record.turn && pair_record.claim.is_none();
+        let has_compared = has_later_turn
+            && (pair_record.is_held() || pair_record.desired == DesiredState::Stopped);
+        let has_dropped_records = was_repaired && pair_record.rescue_topic.is_none();
+        self.loss().records().least == 0 && has_compared && !has_dropped_records
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The owner has copied 10 offsets, and knows that the source had decided 30.
+    fn reported(ending: Ending, source_end_offset: Option<i64>) -> StoppedPartition {
+        StoppedPartition {
+            source_end_offset,
+            most_records: source_end_offset.map(|end| end - 10),
+            decided_end: Some(30),
+            decided_records: 20,
+            ..StoppedPartition::at(10, ending)
+        }
+    }
+
+    fn tail(end_offset: i64, records: i64) -> SourceTail {
+        SourceTail {
+            end_offset,
+            records: Count::exactly(records),
+            decided_records: Some(records.min(15)),
+            open_transactions: 0,
+        }
+    }
+
+    #[test]
+    fn a_read_of_the_source_gives_an_upper_bound_only_behind_a_known_prefix() {
+        let given_up = reported(Ending::GivenUp, Some(30));
+        for (partition, tail, expected) in [
+            (given_up, tail(35, 19), "19 records"),
+            (given_up, tail(10, 0), "at most 20 records"),
+            (
+                reported(Ending::SourceSilent, None),
+                tail(35, 19),
+                "at least 19 records (a copy may differ from its source)",
+            ),
+            (
+                StoppedPartition::at(10, Ending::Unreported),
+                tail(10, 0),
+                "an unknown number of records (no report from the process that had a partition)",
+            ),
+            (
+                StoppedPartition::without_copy(Ending::GivenUp, 7),
+                tail(7, 7),
+                "7 records",
+            ),
+        ] {
+            assert_eq!(partition.with_tail(tail).loss().to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn only_decided_records_at_a_source_that_answers_are_owed() {
+        use SourceAtEnd::{Hindered, Listed, Silent};
+
+        let later_writes = StoppedPartition {
+            most_records: Some(5),
+            ..StoppedPartition::at(10, Ending::CaughtUp)
+        };
+        for (partition, source, expected) in [
+            (reported(Ending::GivenUp, Some(30)), Listed, 20),
+            (reported(Ending::SourceSilent, None), Listed, 20),
+            (reported(Ending::SourceSilent, None), Silent, 0),
+            (reported(Ending::SourceSilent, None), Hindered, 20),
+            (reported(Ending::Halted, Some(30)), Listed, 0),
+            (later_writes, Listed, 0),
+        ] {
+            let result = StopResult {
+                source,
+                partitions: [(0, partition)].into(),
+                ..StopResult::default()
+            };
+            assert_eq!(result.owed_records(), expected, "{result:?}");
+            assert!(result.falls_short(), "{result:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_that_has_caught_up_is_not_complete_without_a_read_of_its_source() {
+        let caught_up = reported(Ending::CaughtUp, Some(10));
+        assert_eq!(caught_up.loss(), Loss::NONE);
+        assert_eq!(caught_up.with_unread_tail().loss().records().most, None);
+    }
+
+    #[test]
+    fn a_huge_topic_keeps_its_worst_partitions_and_loses_its_upper_bound() {
+        let lacking = |records| StoppedPartition {
+            least_records: records,
+            most_records: Some(records),
+            ..StoppedPartition::at(0, Ending::GivenUp)
+        };
+        for (others_lack, expected) in [(0, Some(9)), (1, None)] {
+            let mut result = StopResult {
+                source: SourceAtEnd::Listed,
+                partitions: (0..5_000)
+                    .map(|index| (index, lacking(others_lack)))
+                    .collect(),
+                ..StopResult::default()
+            };
+            result.partitions.insert(4_999, lacking(9));
+
+            let result = result.abridged();
+            assert_eq!(result.partitions.len(), STORED_PARTITIONS);
+            assert_eq!(result.partitions[&4_999], lacking(9));
+            assert_eq!(result.loss().records().most, expected);
+        }
+    }
+
+    #[test]
+    fn a_source_that_does_not_answer_at_the_end_can_have_more_than_the_copied_partitions() {
+        let complete = StoppedPartition {
+            most_records: Some(0),
+            ..StoppedPartition::at(10, Ending::CaughtUp)
+        };
+        for partitions in [[].into(), [(0, complete)].into()] {
+            let result = StopResult {
+                partitions,
+                ..StopResult::default()
+            };
+            assert_eq!(result.loss().records(), Count::UNKNOWN);
+            assert!(result.falls_short());
+        }
+    }
+
+    #[test]
+    fn the_way_back_settles_an_unknown_loss_unless_it_drops_records() {
+        let result = |least_records| StopResult {
+            partitions: [(
+                0,
+                StoppedPartition {
+                    least_records,
+                    ..StoppedPartition::at(10, Ending::SourceSilent)
+                },
+            )]
+            .into(),
+            ..StopResult::default()
+        };
+        let pair_record = |turn, rescue_topic: Option<&str>| TopicValue {
+            turn,
+            restored_configs: vec![("retention.ms".into(), None)],
+            rescue_topic: rescue_topic.map(Into::into),
+            ..TopicValue::default()
+        };
+        for (least_records, pair_record, was_repaired, expected) in [
+            (0, pair_record(1, None), false, true),
+            (0, pair_record(1, Some("rescued")), true, true),
+            (0, pair_record(1, None), true, false),
+            (0, pair_record(0, None), false, false),
+            (3, pair_record(1, Some("rescued")), true, false),
+        ] {
+            let stopped = TopicValue::default();
+            let is_settled =
+                result(least_records).is_settled_by(&stopped, &pair_record, was_repaired);
+            assert_eq!(is_settled, expected, "{least_records} {pair_record:?}");
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Records the note about an operator's stop, from its beginning to the acknowledgement of its
+//! shortfall. Must not stop a topic, nor judge a result.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Command, Draft, Refusal, StopOptions};
+use crate::failback::planner::plan;
+use crate::failback::snapshot::Direction;
+use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::stop::{StopNote, StopResult};
+use crate::state_topic::values::Addition;
+
+/// The facts about a stop that the state partition of its mirror does not have.
+#[derive(Clone, Debug, Default)]
+pub struct StopFacts {
+    /// The source has listed its topics for this stop.
+    pub source_has_answered: bool,
+    /// The topics with a partition that an earlier stop has left STOPPED.
+    pub still_stopped: BTreeSet<Arc<str>>,
+}
+
+impl Draft<'_> {
+    fn stop_note(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&StopNote> {
+        self.note(&NoteKind::Stop.of(mirror, topic))?.stop()
+    }
+
+    /// Stops topics for an operator, and gives a note to each topic whose clients leave the source
+    /// by this stop. A repeated stop moves no client, so it keeps the result of the first.
+    #[doc(hidden)]
+    pub fn stop_noted_topics(
+        &mut self,
+        mirror: &Arc<str>,
+        topics: &[(Arc<str>, Option<Addition>)],
+        options: StopOptions,
+        command: Option<&Command>,
+        facts: &StopFacts,
+    ) -> Vec<Result<(), Refusal>> {
+        let is_copied = |topic: &&Arc<str>| {
+            let record = self.topic(mirror, topic);
+            record.is_some_and(|record| record.desired != DesiredState::Stopped)
+        };
+        let names = topics.iter().map(|(name, _)| name);
+        let copied: BTreeSet<_> = names.filter(is_copied).collect();
+        let promoted = command.map(|command| self.promoted_by(mirror, command));
+
+        let outcomes = self.stop_topics(mirror, topics, options, command);
+
+        for ((topic, _), outcome) in topics.iter().zip(&outcomes) {
+            // A topic that only the stop has recorded is copied during the stop.
+            let is_added = self.stop_note(mirror, topic).is_none()
+                && self
+                    .topic(mirror, topic)
+                    .is_some_and(|record| record.stop_adds.is_some());
+            let ends_copy = copied.contains(topic) || is_added;
+            let is_promoted = promoted.as_ref().is_some_and(|names| names.contains(topic));
+
+            if outcome.is_ok() && !options.dry_run && (ends_copy || is_promoted) {
+                let note = StopNote {
+                    source_has_answered: facts.source_has_answered,
+                    is_uncopied: !ends_copy || facts.still_stopped.contains(topic),
+                    ..StopNote::default()
+                };
+                self.set_note(mirror, topic, Note::Stop(note));
+            }
+        }
+        outcomes
+    }
+
+    /// The topics of a pair whose clients may use the other cluster until this command.
+    fn promoted_by(&self, mirror: &Arc<str>, command: &Command) -> BTreeSet<Arc<str>> {
+        let mut snapshot = command.snapshot.clone();
+        self.renew_snapshot(mirror, &mut snapshot);
+
+        let mut topics = plan(&snapshot).topics;
+        topics.retain(|_, topic| topic.direction != Direction::Destination);
+        topics.into_keys().collect()
+    }
+
+    /// Ends the wait for the source, if the stop of the topic is not complete. The records that are
+    /// not copied yet stay at the source, and the result of the stop counts them.
+    #[doc(hidden)]
+    pub fn abandon_source(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        let is_stopping = self.topic(mirror, topic).is_some_and(|record| {
+            record.desired == DesiredState::Stopped && record.is_unfinished()
+        });
+        if is_stopping {
+            let note = StopNote {
+                is_abandoned: true,
+                ..self.stop_note(mirror, topic).cloned().unwrap_or_default()
+            };
+            self.set_note(mirror, topic, Note::Stop(note));
+        }
+    }
+
+    /// Records the result of a stop that has none yet.
+    #[doc(hidden)]
+    pub fn record_stop_result(&mut self, mirror: &Arc<str>, topic: &Arc<str>, result: StopResult) {
+        let Some(note) = self.stop_note(mirror, topic) else {
+            return;
+        };
+        if note.result.is_some() {
+            return;
+        }
+
+        let mut partitions = result.partitions.values();
+        let has_answered_owner = partitions.any(|partition| partition.source_end_offset.is_some());
+        let note = StopNote {
+            source_has_answered: note.source_has_answered || has_answered_owner,
+            result: Some(result.abridged()),
+            ..*note
+        };
+        self.set_note(mirror, topic, Note::Stop(note));
+    }
+
+    pub(super) fn acknowledge_shortfall(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        let note = self.stop_note(mirror, topic);
+        if note.is_some_and(StopNote::falls_short) {
+            self.remove_note(NoteKind::Stop.of(mirror, topic));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::Shard;
+    use crate::state_topic::values::{MirrorValue, StateKey, StateValue, TopicValue};
+
+    /// Stops a mirrored topic once for each of the `facts`, and returns its note.
+    fn note_after(dry_run: bool, facts: &[StopFacts]) -> Option<StopNote> {
+        let mirror = Arc::from("east");
+        let topic = Arc::from("orders");
+        let options = StopOptions {
+            seen_offset: None,
+            dry_run,
+            is_for_all: true,
+            raise_epochs: false,
+        };
+
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        draft.put(
+            StateKey::Mirror {
+                mirror: Arc::clone(&mirror),
+            },
+            Some(StateValue::Mirror(MirrorValue::default())),
+        );
+        draft.put_topic(&mirror, &topic, TopicValue::default());
+
+        let topics = [(Arc::clone(&topic), None)];
+        for facts in facts {
+            let outcomes = draft.stop_noted_topics(&mirror, &topics, options, None, facts);
+            assert_eq!(outcomes, [Ok(())]);
+        }
+        draft.stop_note(&mirror, &topic).cloned()
+    }
+
+    #[test]
+    fn only_the_stop_that_ends_a_copy_writes_its_note() {
+        let first = StopFacts {
+            source_has_answered: true,
+            ..StopFacts::default()
+        };
+        let repeated = StopFacts {
+            source_has_answered: false,
+            still_stopped: ["orders".into()].into(),
+        };
+        let facts = [first, repeated];
+
+        let expected = StopNote {
+            source_has_answered: true,
+            ..StopNote::default()
+        };
+        assert_eq!(note_after(false, &facts), Some(expected));
+        assert_eq!(note_after(true, &facts), None);
+
+        let right_after_start = note_after(false, &facts[1..]).unwrap();
+        assert!(right_after_start.is_uncopied);
+    }
+}

@@ -1,0 +1,180 @@
+//! Reads where both logs of partitions start and end. Must not compare their records.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
+
+/// The start and the high watermark of each copy whose leader has responded.
+pub type Copies = BTreeMap<TopicPartition, RangeInclusive<i64>>;
+
+/// The logs of the source whose leader has responded.
+pub type Originals = BTreeMap<TopicPartition, SourceOffsets>;
+
+/// The offsets of a log at the source.
+#[derive(Clone, Copy, Debug)]
+pub struct SourceOffsets {
+    pub log_start: i64,
+    pub last_stable: i64,
+    pub high_watermark: i64,
+}
+
+impl SourceOffsets {
+    /// The offsets of the source behind a copy with this end.
+    pub(super) fn behind(self, copy_end: i64) -> Range<i64> {
+        // A copy is ahead of the last stable offset if the source has lost its tail.
+        let start = copy_end.min(self.last_stable).max(self.log_start);
+        start..self.high_watermark.max(start)
+    }
+}
+
+/// Read the copies before their originals. Then mirroring never puts a copy ahead of its source.
+pub async fn read_copies(
+    destination: &Cluster,
+    partitions: &[TopicPartition],
+    time_limit: Duration,
+) -> Copies {
+    let logs = read(
+        destination,
+        partitions,
+        [LogStart, HighWatermark],
+        time_limit,
+    )
+    .await;
+    logs.map(|(partition, [start, end])| (partition, start..=end))
+        .collect()
+}
+
+pub async fn read_originals(
+    source: &Cluster,
+    partitions: &[TopicPartition],
+    time_limit: Duration,
+) -> Originals {
+    // The high watermark comes first, so the last stable offset is not lower than it was then.
+    let logs = read(
+        source,
+        partitions,
+        [HighWatermark, LogStart, LastStable],
+        time_limit,
+    )
+    .await;
+    logs.map(|(partition, [high_watermark, log_start, last_stable])| {
+        let offsets = SourceOffsets {
+            log_start,
+            last_stable,
+            high_watermark,
+        };
+        (partition, offsets)
+    })
+    .collect()
+}
+
+/// Each leader has its own time limit, so that a silent broker hides only its own partitions.
+async fn read<const N: usize>(
+    cluster: &Cluster,
+    partitions: &[TopicPartition],
+    kinds: [OffsetKind; N],
+    time_limit: Duration,
+) -> impl Iterator<Item = (TopicPartition, [i64; N])> + use<N> {
+    let log_ends = LogEnds::new(
+        cluster,
+        Lane::Control,
+        cluster.options().request_timeout,
+        kinds,
+    );
+    let leaders = by_leader(cluster, partitions);
+    let mut requests = Vec::new();
+    for (leader, led) in &leaders {
+        requests.push(timeout(time_limit, log_ends.at(*leader, led)));
+    }
+    let responses = join_all(requests).await;
+
+    let mut logs = Vec::new();
+    for (led, response) in leaders.into_values().zip(responses) {
+        for ((partition, _), offsets) in led.into_iter().zip(response.unwrap_or_default()) {
+            match offsets {
+                Ok(offsets) => logs.push((partition, offsets)),
+                Err(error) => debug!(%partition, error = %chain(&error), "ends of a log not read"),
+            }
+        }
+    }
+    logs.into_iter()
+}
+
+/// True if the cluster surely lacks the partition. An error for its topic leaves that open.
+pub(super) fn lacks_partition(metadata: &Metadata, partition: &TopicPartition) -> bool {
+    metadata.topics.get(&partition.topic).is_none_or(|topic| {
+        topic.error.is_none() && !topic.partitions.contains_key(&partition.partition)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::TopicId;
+    use truemirror_kafka::cluster::TopicMetadata;
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_with_an_error_is_not_known_to_be_missing() {
+        let cases = [
+            (None, true),
+            (Some(ErrorCode::NONE), true),
+            (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), false),
+        ];
+        for (error, expected) in cases {
+            let mut metadata = Metadata::default();
+            let topic = error.map(|error| TopicMetadata {
+                topic_id: TopicId::default(),
+                is_internal: false,
+                error,
+                partitions: BTreeMap::new(),
+            });
+            metadata
+                .topics
+                .extend(topic.map(|topic| ("orders".into(), topic)));
+
+            let partition = TopicPartition::of(&"orders".into(), 0);
+            assert_eq!(
+                lacks_partition(&metadata, &partition),
+                expected,
+                "{error:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_offsets_behind_a_copy_are_those_that_the_source_still_has() {
+        let cases = [
+            ("a lag", [0, 10, 10], 4, 4..10),
+            ("equal ends", [0, 10, 10], 10, 10..10),
+            ("empty logs", [0, 0, 0], 0, 0..0),
+            ("an open transaction", [0, 6, 10], 6, 6..10),
+            ("a gap is not counted", [7, 10, 10], 4, 7..10),
+            ("the source has lost its tail", [0, 5, 8], 10, 5..8),
+            (
+                "the source grew between the requests",
+                [0, 12, 10],
+                12,
+                12..12,
+            ),
+        ];
+        for (case, [log_start, last_stable, high_watermark], copy_end, expected) in cases {
+            let source = SourceOffsets {
+                log_start,
+                last_stable,
+                high_watermark,
+            };
+            assert_eq!(source.behind(copy_end), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Measures the records that only the source has, for the verdict and for the forecast of a stop.
+//! Must not choose the partitions.
+//!
+//! They are the records behind the end of the copy, and the records in front of it from the last
+//! offset on at which both logs are known to agree.
+
+mod logs;
+mod tail;
+mod unmatched;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+use truemirror_coordinator::{Earlier, ReadModel};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::agreement::{AgreementLimits, copied_epoch, is_in_turn};
+use truemirror_domain::failover::forecast::{Count, UncommittedTransaction, Uncopied};
+use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::offsets::describe_producers;
+use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
+use truemirror_kafka::records::log::Log;
+
+use self::logs::lacks_partition;
+pub use self::logs::{Copies, Originals, SourceOffsets, read_copies, read_originals};
+pub use self::tail::{CountedTail, TailRead};
+use self::unmatched::Overlap;
+
+/// Partitions that are read at the same time. Each holds a response of at most 1 MiB.
+pub const READ_AT_ONCE: usize = 8;
+
+/// An owner whose copy was complete so recently has checked the present leader of the source.
+const FRESH_OBSERVATION: Duration = Duration::from_secs(5);
+
+/// How much a measurement reads. Both give true bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effort {
+    /// Counts offsets, and reads only a few records of the copies that no leader epoch confirms.
+    Estimate,
+    /// Reads the missing records, and compares the last record of each partition.
+    Count,
+}
+
+/// Measures the partitions of one mirror.
+#[derive(Debug)]
+pub struct LossMeter<'m> {
+    pub mirror: &'m Arc<str>,
+    /// The state topic of the destination.
+    pub states: &'m ReadModel,
+    /// The state topic of the source.
+    pub pair_states: Option<&'m ReadModel>,
+    pub clusters: BySide<&'m Cluster>,
+    pub destination_listing: &'m Metadata,
+    /// A process of the mirror runs, which notices the records of other writers in a copy.
+    pub has_process: bool,
+    pub observations: &'m Observations,
+    pub effort: Effort,
+    pub response_timeout: Duration,
+    /// The time limit for reading the records of all partitions.
+    pub reading_timeout: Duration,
+}
+
+/// Both logs of one partition.
+struct LogPair {
+    partition: TopicPartition,
+    ids: BySide<TopicId>,
+    state: PartitionValue,
+    /// The start and the end of the copy; `None` if the destination does not have the partition.
+    copy: Option<RangeInclusive<i64>>,
+    source: SourceOffsets,
+    /// From the end of the copy to the source's high watermark.
+    tail: Range<i64>,
+}
+
+impl LossMeter<'_> {
+    /// Leaves out a partition with an unknown end at either cluster.
+    #[truemirror_host::boxed]
+    pub async fn measure(
+        &self,
+        copies: &Copies,
+        originals: &Originals,
+    ) -> BTreeMap<TopicPartition, Uncopied> {
+        let pairs = self.log_pairs(copies, originals);
+        let confirmed = self.confirm_by_epochs(&pairs).await;
+        let deadline = Instant::now() + self.reading_timeout;
+
+        let counts = stream::iter(pairs)
+            .map(async |pair| (self.count_behind_copy(&pair, deadline).await, pair));
+        let mut counted: Vec<_> = counts.buffer_unordered(READ_AT_ONCE).collect().await;
+
+        // The time may not suffice for all comparisons, so MIRRORING partitions come last.
+        counted.sort_by_key(|(_, pair)| pair.state.state == PartitionState::Mirroring);
+        let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
+            let is_confirmed = confirmed.contains(&pair.partition);
+            let unmatched = self.count_unmatched(&pair, is_confirmed, deadline).await;
+            uncopied.records = [uncopied.records, unmatched].into_iter().sum();
+            (pair.partition, uncopied)
+        });
+        comparisons.buffer_unordered(READ_AT_ONCE).collect().await
+    }
+
+    fn key(&self, partition: &TopicPartition) -> MirrorPartition {
+        MirrorPartition::new(self.mirror, &partition.topic, partition.partition)
+    }
+
+    fn log_pairs(&self, copies: &Copies, originals: &Originals) -> Vec<LogPair> {
+        let source_leaders = self.clusters.source.leaders();
+
+        let mut pairs = Vec::new();
+        for (partition, source) in originals {
+            let copy = copies.get(partition).cloned();
+            if copy.is_none() && !lacks_partition(self.destination_listing, partition) {
+                continue;
+            }
+
+            let copy_end = copy.as_ref().map_or(0, |copy| *copy.end());
+            pairs.push(LogPair {
+                partition: partition.clone(),
+                ids: BySide {
+                    source: source_leaders.topic_id(&partition.topic),
+                    destination: self.destination_listing.topic_id(&partition.topic),
+                },
+                state: self
+                    .states
+                    .partition(&self.key(partition))
+                    .unwrap_or_default(),
+                copy,
+                source: *source,
+                tail: source.behind(copy_end),
+            });
+        }
+        pairs
+    }
+
+    /// The copies that the source still has whole, by the leader epoch of their last records. This
+    /// takes one request for each broker, and none without an election.
+    async fn confirm_by_epochs(&self, pairs: &[LogPair]) -> BTreeSet<TopicPartition> {
+        let mut confirmed = BTreeSet::new();
+        if !self.has_process {
+            return confirmed;
+        }
+
+        let mut queries = Vec::new();
+        let mut copy_ends = Vec::new();
+        for pair in pairs {
+            let own_turn = self.states.history(&self.key(&pair.partition));
+            if let Some(epoch) = copied_epoch(&pair.state, own_turn, pair.ids)
+                && let Some((leader, current_leader_epoch)) =
+                    self.clusters.source.leader(&pair.partition)
+                && let Some(copy) = &pair.copy
+                && *copy.end() <= pair.source.high_watermark
+            {
+                // A leader never removes the records of its own epoch.
+                if epoch == current_leader_epoch {
+                    confirmed.insert(pair.partition.clone());
+                    continue;
+                }
+                copy_ends.push(*copy.end());
+                queries.push(EpochQuery {
+                    partition: pair.partition.clone(),
+                    leader,
+                    current_leader_epoch,
+                    epoch,
+                });
+            }
+        }
+
+        let ends = epoch_ends(self.clusters.source, &queries, self.response_timeout).await;
+        for (query, copy_end) in queries.into_iter().zip(copy_ends) {
+            let epoch_end = ends.get(&query.partition);
+            if epoch_end.is_some_and(|(epoch, end)| *epoch == query.epoch && *end >= copy_end) {
+                confirmed.insert(query.partition);
+            }
+        }
+        confirmed
+    }
+
+    fn logs_of(&self, pair: &LogPair) -> BySide<Log> {
+        BySide::from_fn(|side| {
+            Log::new(self.clusters[side], &pair.partition, pair.ids[side])
+                .within(self.response_timeout)
+        })
+    }
+
+    async fn count_behind_copy(&self, pair: &LogPair, deadline: Instant) -> Uncopied {
+        if self.effort == Effort::Estimate {
+            return Uncopied {
+                records: Count::up_to(pair.tail.end.saturating_sub(pair.tail.start)),
+                ..Uncopied::default()
+            };
+        }
+
+        let read = TailRead {
+            log: self.logs_of(pair).source,
+            range: pair.tail.clone(),
+            last_stable: pair.source.last_stable,
+            ends_at: |_| false,
+        };
+        let mut uncopied = Box::pin(read.count(deadline)).await.uncopied;
+        if uncopied.open.is_none() {
+            uncopied.open = Box::pin(self.open_transactions(&pair.partition)).await;
+        }
+        uncopied
+    }
+
+    /// The records of the source below the end of the copy that the copy does not have.
+    async fn count_unmatched(
+        &self,
+        pair: &LogPair,
+        is_confirmed: bool,
+        deadline: Instant,
+    ) -> Count {
+        let Some(copy) = &pair.copy else {
+            return Count::exactly(0);
+        };
+        let has_no_overlap = pair.tail.start <= pair.source.log_start;
+        if has_no_overlap || (is_confirmed && self.effort == Effort::Estimate) {
+            return Count::exactly(0);
+        }
+
+        let overlap = Overlap {
+            logs: self.logs_of(pair),
+            starts: BySide {
+                source: pair.source.log_start,
+                destination: *copy.start(),
+            },
+            end_offset: pair.tail.start,
+            is_confirmed,
+        };
+        if let Some(count) = Box::pin(self.compare(pair, &overlap, deadline)).await {
+            return count;
+        }
+
+        let age = self
+            .observations
+            .get(&pair.partition)
+            .and_then(|seen| seen.age);
+        let is_watched = pair.state.state == PartitionState::Mirroring
+            && age.is_some_and(|age| age <= FRESH_OBSERVATION);
+        if is_confirmed || is_watched {
+            Count::exactly(0)
+        } else {
+            overlap.offsets_behind(0)
+        }
+    }
+
+    /// `None` if the logs cannot be read before the `deadline`.
+    async fn compare(&self, pair: &LogPair, overlap: &Overlap, deadline: Instant) -> Option<Count> {
+        if Instant::now() >= deadline {
+            return None;
+        }
+
+        let state = pair.state.state;
+        let own_turn = self.states.history(&self.key(&pair.partition));
+        let is_in_turn = is_in_turn(&pair.state, own_turn, pair.ids);
+        let comparing = async {
+            match self.effort {
+                Effort::Count if is_in_turn => overlap.count_unless_equal_at_end(state).await,
+                Effort::Count => overlap.count_unmatched(state).await,
+                Effort::Estimate if !is_in_turn && state != PartitionState::Failed => {
+                    overlap
+                        .estimate_between_turns(state, self.recorded_end(pair))
+                        .await
+                }
+                Effort::Estimate => {
+                    let limits = AgreementLimits {
+                        overlap_end: overlap.end_offset,
+                        recorded_end: self.recorded_end(pair),
+                        is_in_turn,
+                    };
+                    let candidates = limits.candidates(&pair.state);
+                    overlap.estimate_unmatched(state, candidates).await
+                }
+            }
+        };
+        let counted = timeout_at(deadline, comparing).await.ok()?;
+
+        let partition = &pair.partition;
+        counted
+            .inspect_err(|error| {
+                debug!(%partition, error = %chain(error), "copy not compared with the source");
+            })
+            .ok()
+    }
+
+    /// The end of the records that the newest turn in either direction has copied.
+    fn recorded_end(&self, pair: &LogPair) -> i64 {
+        let destination_id = self.clusters.destination.cluster_id();
+        let earlier = Earlier {
+            mirror: self.mirror,
+            here: self.states,
+            there: self.pair_states.zip(destination_id.as_ref()),
+        };
+        let ids = (pair.ids.source, pair.ids.destination);
+        earlier
+            .renewed(&pair.partition, ids, CommonRecords::default())
+            .below
+    }
+
+    /// Requests the open transactions from the source's leader, without their records.
+    async fn open_transactions(
+        &self,
+        partition: &TopicPartition,
+    ) -> Option<Vec<UncommittedTransaction>> {
+        let source = self.clusters.source;
+        let (leader, _) = source.leader(partition)?;
+        let connection = source.broker(leader, Lane::Control).await.ok()?;
+        let response =
+            describe_producers(&connection, from_ref(partition), self.response_timeout).await;
+        let (_, producers) = response.ok()?.pop()?;
+
+        let transactions = producers
+            .ok()?
+            .into_iter()
+            .filter(|producer| producer.current_txn_start_offset >= 0)
+            .map(|producer| UncommittedTransaction {
+                producer_id: producer.producer_id,
+                start_offset: producer.current_txn_start_offset,
+                records: None,
+            });
+        Some(transactions.collect())
+    }
+}

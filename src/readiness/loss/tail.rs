@@ -1,0 +1,99 @@
+//! Counts the records of the source behind the end of a copy, by reading them. Must not compare two
+//! logs.
+
+use std::ops::Range;
+
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::forecast::{Batch, Count, Tail, Uncopied};
+use truemirror_domain::types::ProducerId;
+use truemirror_kafka::records::isolation::IsolationLevel;
+use truemirror_kafka::records::log::Log;
+
+/// No more offsets of a partition are read. The rest counts by its offsets.
+const COUNTED_OFFSETS: i64 = 100_000;
+
+/// The offsets to count.
+#[derive(Debug)]
+pub struct TailRead {
+    pub log: Log,
+    pub range: Range<i64>,
+    /// The source's last stable offset.
+    pub last_stable: i64,
+    /// The count ends in front of the first batch of such a producer.
+    pub ends_at: fn(ProducerId) -> bool,
+}
+
+/// The records of a [`TailRead`].
+#[derive(Debug)]
+pub struct CountedTail {
+    pub uncopied: Uncopied,
+    /// The end of the range, or the offset at which the producer has ended it.
+    pub end_offset: i64,
+}
+
+impl TailRead {
+    /// Counts until the `deadline`. If that is not enough, the records so far are the lower bound,
+    /// the offsets are the upper bound, and the open transactions are unknown.
+    pub async fn count(&self, deadline: Instant) -> CountedTail {
+        let mut tail = Tail::new(self.last_stable);
+        let reading = timeout_at(deadline, self.read(&mut tail)).await;
+        let uncopied = tail.end();
+
+        if let Ok(Some(end_offset)) = reading {
+            return CountedTail {
+                uncopied,
+                end_offset,
+            };
+        }
+        let records = Count {
+            least: uncopied.records.least,
+            most: Some(self.range.end.saturating_sub(self.range.start)),
+        };
+        CountedTail {
+            uncopied: Uncopied {
+                records,
+                open: None,
+                ..uncopied
+            },
+            end_offset: self.range.end,
+        }
+    }
+
+    /// Returns the offset at which the count ends; `None` if a part is unread.
+    async fn read(&self, tail: &mut Tail) -> Option<i64> {
+        let Range { start, end } = self.range;
+        let read_end = end.min(start.saturating_add(COUNTED_OFFSETS));
+        let mut reader = self
+            .log
+            .read(start..read_end, IsolationLevel::ReadUncommitted);
+
+        loop {
+            let batch = match reader.next().await {
+                Ok(Some(batch)) => batch,
+                Ok(None) => return (read_end == end).then_some(end),
+                Err(error) => {
+                    debug!(
+                        partition = %self.log.partition,
+                        error = %chain(&error),
+                        "records behind the copy not counted"
+                    );
+                    return None;
+                }
+            };
+            if (self.ends_at)(batch.producer_id) {
+                return Some(batch.base_offset.max(start));
+            }
+
+            let first_record = batch.records.first();
+            tail.see(&Batch {
+                producer_id: batch.producer_id,
+                transactional: batch.transactional,
+                aborts: batch.aborts,
+                records: i64::try_from(batch.records.len()).unwrap_or(i64::MAX),
+                first: first_record.map(|record| (record.offset, record.timestamp)),
+            });
+        }
+    }
+}

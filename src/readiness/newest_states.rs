@@ -1,0 +1,106 @@
+//! Makes sure that a verdict rests on the newest records of both state topics. A process that has
+//! missed a failover would count the loss of the wrong direction. Must not read a record itself.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+
+use crate::clusters::ClusterFacts;
+use crate::{Finding, Inspector, Severity, Verdict};
+
+/// The longest wait for the records of a state topic.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+const REMEDY: &str = "wait; if this lasts, run truemirror check on the host of the process";
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl Inspector {
+    /// The clusters that answer, and whose state topic is not known to be read to its end.
+    pub(crate) async fn read_newest_states(&self, facts: &BySide<ClusterFacts<'_>>) -> Vec<Side> {
+        let limit = TIMEOUT.min(facts.destination.time_limit);
+        let (has_destination, has_source) = tokio::join!(
+            self.read_destination_states(&facts.destination, limit),
+            self.read_source_states(&facts.source, limit),
+        );
+
+        let mut unread = Vec::new();
+        if !has_destination {
+            unread.push(Side::Destination);
+        }
+        if !has_source {
+            unread.push(Side::Source);
+        }
+        unread
+    }
+
+    async fn read_destination_states(&self, facts: &ClusterFacts<'_>, limit: Duration) -> bool {
+        // A command without a process has just read both topics.
+        let Some(states) = &self.process_states else {
+            return true;
+        };
+        if facts.listing.is_none() {
+            return states.model().is_loaded();
+        }
+        repeat_for(limit, || states.read_to_end(limit)).await
+    }
+
+    async fn read_source_states(&self, facts: &ClusterFacts<'_>, limit: Duration) -> bool {
+        let (Some(pairing), Some(_)) = (&self.pairing, &facts.listing) else {
+            return true;
+        };
+        if self.process_states.is_none() {
+            return pairing.link() != Link::Unreadable;
+        }
+        repeat_for(limit, || pairing.read_to_end()).await
+    }
+}
+
+/// True if an attempt succeeds within `limit`.
+async fn repeat_for<F: Future<Output = bool> + Send>(
+    limit: Duration,
+    attempt: impl Fn() -> F + Send + Sync,
+) -> bool {
+    let attempts = async {
+        while !attempt().await {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    timeout(limit, Box::pin(attempts)).await.is_ok()
+}
+
+/// Says in a verdict that the state topics at these sides of this site's mirror are not read.
+pub(crate) fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
+    if unread.is_empty() {
+        return;
+    }
+
+    // The unread records may have decided the direction, and a start would then turn it.
+    for finding in &mut verdict.findings {
+        if finding.is(Code::Undecided) || finding.is(Code::Conflict) {
+            REMEDY.clone_into(&mut finding.remedy);
+        }
+    }
+
+    if verdict.leads() || verdict.pair.is_none() {
+        for side in unread {
+            verdict.findings.push(finding_about(verdict, *side));
+        }
+    }
+}
+
+/// An obstacle if the state topic at this side has the records of the mirror in `verdict`.
+fn finding_about(verdict: &Verdict, side: Side) -> Finding {
+    let has_its_records = verdict.is_local == (side == Side::Destination);
+    let (severity, cluster) = if has_its_records {
+        (Severity::Obstacle, &verdict.destination.name)
+    } else {
+        (Severity::Note, &verdict.source.name)
+    };
+
+    let text = format!("truemirror has not read the state topic at {cluster} to its end");
+    Finding::new(severity, Code::StatesUnread, text, REMEDY)
+}

@@ -1,0 +1,108 @@
+//! The part of a report that concerns a command for some topics of a mirror. Must not ask a
+//! cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::reasons::Code;
+
+use crate::verdict::{Finding, Report, Severity};
+
+impl Report {
+    fn switch_runs(&self, mirror: &str) -> bool {
+        let mut verdicts = self.mirrors.iter();
+        verdicts.any(|verdict| verdict.mirror == mirror && verdict.has(Code::SwitchRuns))
+    }
+
+    /// The findings about the selected topics of a mirror. Those of its pair are at most tasks,
+    /// unless their topics have no direction. While a switch runs, all are at most tasks.
+    pub fn into_findings(self, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Vec<Finding> {
+        let mut selected = Vec::new();
+        let is_switch_running = self.switch_runs(mirror);
+
+        for verdict in self.mirrors {
+            for mut finding in verdict.findings {
+                if finding.is(Code::SwitchRuns) {
+                    continue;
+                }
+
+                let is_own = verdict.mirror == mirror
+                    || finding.is(Code::Undecided)
+                    || finding.is(Code::Conflict)
+                    || finding.is(Code::TopicEnded);
+                if is_switch_running || !is_own {
+                    finding.severity = finding.severity.max(Severity::Task);
+                }
+
+                if finding.topics.is_empty()
+                    || finding.topics.iter().any(|topic| is_selected(topic))
+                {
+                    selected.push(finding);
+                }
+            }
+        }
+        selected
+    }
+}
+
+/// The verdict on one switch. The daemon enforces it, and the command shows it.
+#[derive(Debug)]
+pub struct SwitchVerdict {
+    pub findings: Vec<Finding>,
+    /// The topics that the switch must move.
+    pub due: BTreeSet<Arc<str>>,
+    /// False if an earlier switch can have moved the clients already.
+    pub is_source_active: bool,
+    /// The switch of an earlier command runs.
+    pub switch_runs: bool,
+}
+
+impl SwitchVerdict {
+    pub fn of(report: Report, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Self {
+        let own = report
+            .mirrors
+            .iter()
+            .find(|verdict| verdict.mirror == mirror)
+            .filter(|verdict| verdict.destination.answers == Some(true));
+        let topics = own.iter().flat_map(|verdict| &verdict.topics);
+        let due: BTreeSet<_> = topics
+            .filter(|topic| is_selected(topic))
+            .map(|topic| topic.as_str().into())
+            .collect();
+        let is_source_active =
+            !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
+
+        let switch_runs = report.switch_runs(mirror);
+        let mut findings = report.into_findings(mirror, is_selected);
+
+        // A repeated command must learn that its switch is done.
+        if due.is_empty() {
+            for finding in &mut findings {
+                if finding.is(Code::PathBroken) {
+                    finding.severity = Severity::Task;
+                }
+            }
+        }
+
+        Self {
+            findings,
+            due,
+            is_source_active,
+            switch_runs,
+        }
+    }
+
+    /// Applies `--ignore-rights`: missing rights become warnings.
+    pub fn ignore_rights(&mut self) {
+        for finding in &mut self.findings {
+            if finding.is(Code::RightsMissing) {
+                finding.severity = finding.severity.max(Severity::Task);
+            }
+        }
+    }
+
+    pub fn obstacles(&self) -> impl Iterator<Item = &Finding> {
+        let findings = self.findings.iter();
+        findings.filter(|finding| finding.severity == Severity::Obstacle)
+    }
+}

@@ -1,0 +1,168 @@
+//! The ways into a stop or a switch, and their guards. Must not judge readiness: the verdict does.
+
+use std::sync::Arc;
+
+use truemirror_domain::shard::Refusal;
+use truemirror_readiness::SwitchVerdict;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
+    AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
+    DescribeStopsResponse, DescribedStop, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+};
+use truemirror_wire::stop_record::StopFields;
+use truemirror_wire::switch_record::SwitchOptionsFields;
+
+use super::call_error::{CallError, topic_response};
+use super::changes::parse_patterns;
+use super::mirror_service::MirrorService;
+
+impl MirrorService {
+    /// Handles StopMirrorTopics at the coordinator of the mirror. A switch by this call has no
+    /// verdict in the daemon: only commands of older versions and other processes send it.
+    pub(super) async fn stop_or_switch(
+        &self,
+        request: StopMirrorTopicsRequest,
+    ) -> StopMirrorTopicsResponse {
+        // The error is retriable, so the command waits until the work has moved.
+        if !request.dry_run
+            && let Some(sources) = &self.sources
+            && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
+        {
+            return CallError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, obstacle).into_response();
+        }
+
+        if let Some(response) = self.forward(&request).await {
+            return response;
+        }
+
+        let is_switch = request.switch != SwitchOptionsFields::default();
+        if !is_switch {
+            return topic_response(self.stop(request).await);
+        }
+        match self.switch(request).await {
+            Ok(switch) => StopMirrorTopicsResponse {
+                switch,
+                ..StopMirrorTopicsResponse::default()
+            },
+            Err(error) => error.into_response(),
+        }
+    }
+
+    /// Begins a switch only if the verdict of this moment has no obstacle.
+    pub(super) async fn guarded_switch(
+        &self,
+        request: BeginSwitchRequest,
+    ) -> Result<BeginSwitchResponse, CallError> {
+        let mirror = &request.mirror_name;
+        self.check_mirror_exists(mirror)?;
+        let Some(sources) = self.configured(mirror).and(self.sources.as_ref()) else {
+            return self.switch_at_coordinator(request).await;
+        };
+
+        let patterns = parse_patterns(&request.options.patterns)?;
+        let mut names = request.options.names.clone();
+        names.sort();
+        let is_selected = |topic: &str| {
+            names.binary_search_by(|name| (**name).cmp(topic)).is_ok() || patterns.matches(topic)
+        };
+
+        let report = sources.switch_report(mirror).await;
+        if !report
+            .mirrors
+            .iter()
+            .any(|verdict| *verdict.mirror == **mirror)
+        {
+            return Err(Refusal::UnknownMirror.into());
+        }
+        let mut verdict = SwitchVerdict::of(report, mirror, is_selected);
+        if request.ignore_rights {
+            verdict.ignore_rights();
+        }
+        if let Some(obstacle) = verdict.obstacles().next() {
+            let message = format!(
+                "the switch is refused, and nothing was changed: {}; {}",
+                obstacle.text, obstacle.remedy
+            );
+            return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
+        }
+
+        // A running switch waives all obstacles, so such a verdict must not begin the next one.
+        let response = self
+            .stop_or_switch(StopMirrorTopicsRequest {
+                mirror_name: Arc::clone(mirror),
+                dry_run: request.dry_run || verdict.switch_runs,
+                switch: request.options,
+                ..StopMirrorTopicsRequest::default()
+            })
+            .await;
+        let has_missed_switch = verdict.switch_runs && !response.switch.was_running;
+        if response.error_code.is_none() && has_missed_switch && !request.dry_run {
+            let message = "the last switch has just ended";
+            return Err(CallError::new(
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                message,
+            ));
+        }
+
+        Ok(BeginSwitchResponse {
+            error_code: response.error_code,
+            error_message: response.error_message,
+            switch: response.switch,
+        })
+    }
+
+    /// Only a process that has the mirror in its configuration can make the verdict.
+    async fn switch_at_coordinator(
+        &self,
+        request: BeginSwitchRequest,
+    ) -> Result<BeginSwitchResponse, CallError> {
+        if request.is_forwarded {
+            return Err(Refusal::UnknownMirror.into());
+        }
+
+        let forwarded = BeginSwitchRequest {
+            is_forwarded: true,
+            ..request
+        };
+        let response = self
+            .states
+            .forward(&forwarded.mirror_name, &forwarded)
+            .await;
+        Ok(response.ok_or(Refusal::UnknownMirror)??)
+    }
+
+    pub(super) async fn abandon(
+        &self,
+        request: AbandonSourceRequest,
+    ) -> Result<AbandonSourceResponse, CallError> {
+        let mirror = &request.mirror_name;
+        self.check_mirror_exists(mirror)?;
+
+        let forwarded = AbandonSourceRequest {
+            is_forwarded: true,
+            ..request.clone()
+        };
+        if !request.is_forwarded
+            && let Some(response) = self.states.forward(mirror, &forwarded).await
+        {
+            return Ok(response?);
+        }
+
+        self.states.abandon_source(mirror, forwarded.topics).await?;
+        Ok(AbandonSourceResponse::default())
+    }
+
+    pub(super) fn stops(&self, mirror: &Arc<str>) -> Result<DescribeStopsResponse, CallError> {
+        self.check_mirror_exists(mirror)?;
+
+        let notes = self.states.model().stop_notes(mirror).into_iter();
+        let topics = notes.map(|(topic_name, note)| DescribedStop {
+            topic_name,
+            stop: StopFields::of(&note),
+        });
+        Ok(DescribeStopsResponse {
+            topics: topics.collect(),
+            ..DescribeStopsResponse::default()
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! Waits for a source that has answered during a stop, before the last round of groups. Must not
+//! copy a commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use truemirror_domain::failover::source_liveness::RECORDS;
+use truemirror_kafka::cluster::Topics;
+
+use crate::jobs::context::MirrorContext;
+
+/// The time limit of one request, which is repeated.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+
+/// Returns when the source answers, or when no stop of these topics owes it a wait. Without the
+/// last round, groups read records again, and a new group has no offset.
+pub(super) async fn until_answer(context: &MirrorContext, topics: &[Arc<str>]) {
+    let began_at = Instant::now();
+    let is_owed_wait = || {
+        // The partitions may have waited for this source already, and that time counts.
+        let since_last_answer = context.source_contact.view().since_last_answer;
+        let silent_for = since_last_answer
+            .unwrap_or_default()
+            .max(began_at.elapsed());
+
+        let model = context.states.model();
+        let mut waits = topics
+            .iter()
+            .map(|topic| model.source_wait(&context.mirror, topic));
+        silent_for < RECORDS && waits.any(|wait| wait.has_answered && !wait.is_abandoned)
+    };
+
+    while is_owed_wait() {
+        let probe = context.source.refresh(Topics::Named(Vec::new()));
+        if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, probe).await {
+            return context.source_contact.answered();
+        }
+        sleep(PROBE_PAUSE).await;
+    }
+}

@@ -1,0 +1,163 @@
+//! Our own calls around a switch and a stop. Must not judge either.
+//!
+//! The calls of KIP-1279 stay as they are, so a command of an older version gets the checks that it
+//! had.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::failover::observation::{Observation, Observations};
+use truemirror_domain::types::TopicPartition;
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
+use crate::stop_record::{StopFields, StoppedPartitionFields, age_of_millis, age_to_millis};
+use crate::switch_record::{SwitchOptionsFields, SwitchResult};
+
+wire_api! {
+    "BeginSwitch" key 10001, versions 0..=0, flexible from 0:
+    BeginSwitchRequest => BeginSwitchResponse
+}
+
+wire_struct! {
+    /// Begins a switch, unless the verdict on readiness has an obstacle.
+    pub struct BeginSwitchRequest {
+        mirror_name: Arc<str> [0..],
+        options: SwitchOptionsFields [0..],
+        dry_run: bool [0..],
+        /// Missing rights of applications are no obstacle.
+        ignore_rights: bool [0..],
+        /// The process must not forward the request.
+        is_forwarded: bool [0..],
+    }
+}
+
+wire_struct! {
+    pub struct BeginSwitchResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        switch: SwitchResult [0..],
+    }
+}
+
+wire_api! {
+    "AbandonSource" key 10002, versions 0..=0, flexible from 0:
+    AbandonSourceRequest => AbandonSourceResponse
+}
+
+wire_struct! {
+    /// Ends the wait of running stops for their source.
+    pub struct AbandonSourceRequest {
+        mirror_name: Arc<str> [0..],
+        topics: Vec<Arc<str>> [0..],
+        /// The process must not forward the request.
+        is_forwarded: bool [0..],
+    }
+}
+
+wire_struct! {
+    pub struct AbandonSourceResponse {
+        throttle_time_ms: i32 [0..],
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+    }
+}
+
+wire_api! {
+    "DescribeStops" key 10003, versions 0..=0, flexible from 0:
+    DescribeStopsRequest => DescribeStopsResponse
+}
+
+wire_struct! {
+    /// Requests the recorded stops of a mirror.
+    pub struct DescribeStopsRequest {
+        mirror_name: Arc<str> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribeStopsResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        topics: Vec<DescribedStop> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribedStop {
+        topic_name: Arc<str> [0..],
+        stop: StopFields [0..],
+    }
+}
+
+wire_api! {
+    "DescribeCopies" key 10004, versions 0..=0, flexible from 0:
+    DescribeCopiesRequest => DescribeCopiesResponse
+}
+
+wire_struct! {
+    /// Requests the observations of the owners of a mirror's partitions.
+    pub struct DescribeCopiesRequest {
+        mirror_name: Arc<str> [0..],
+        /// The process answers only for its own partitions.
+        is_forwarded: bool [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribeCopiesResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        /// The mirror's `metadata_refresh_interval`, or -1.
+        refresh_interval_ms: i64 [0..],
+        partitions: Vec<DescribedCopy> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribedCopy {
+        topic_name: Arc<str> [0..],
+        partition_index: i32 [0..],
+        /// Milliseconds since the copy last had every offset of its source, or -1.
+        age_ms: i64 [0..],
+        /// One entry if this owner has stopped the partition, else none.
+        stop: Vec<StoppedPartitionFields> [0..],
+    }
+}
+
+impl DescribeCopiesResponse {
+    pub fn of(observations: Observations, refresh_interval: Option<Duration>) -> Self {
+        let partitions = observations.into_iter().map(|(name, observation)| {
+            let stop = observation.stop.iter();
+            DescribedCopy {
+                topic_name: name.topic,
+                partition_index: name.partition,
+                age_ms: age_to_millis(observation.age),
+                stop: stop
+                    .map(|stop| StoppedPartitionFields::of(name.partition, stop))
+                    .collect(),
+            }
+        });
+        Self {
+            refresh_interval_ms: age_to_millis(refresh_interval),
+            partitions: partitions.collect(),
+            ..Self::default()
+        }
+    }
+
+    pub fn refresh_interval(&self) -> Option<Duration> {
+        age_of_millis(self.refresh_interval_ms)
+    }
+
+    pub fn into_observations(self) -> Observations {
+        let partitions = self.partitions.into_iter().map(|copy| {
+            let observation = Observation {
+                age: age_of_millis(copy.age_ms),
+                stop: copy.stop.first().map(StoppedPartitionFields::to_partition),
+            };
+            let name = TopicPartition::of(&copy.topic_name, copy.partition_index);
+            (name, observation)
+        });
+        partitions.collect()
+    }
+}

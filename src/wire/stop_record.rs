@@ -1,0 +1,155 @@
+//! The note about a stop as fields and back, for the state topic and the mirror calls. Must not
+//! judge the stop.
+
+use std::time::Duration;
+
+use truemirror_domain::state_topic::stop::{
+    Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
+};
+
+use crate::schema::wire_struct;
+
+/// The number for a value that is not known.
+const UNKNOWN: i64 = -1;
+
+/// The endings by their stored numbers.
+const ENDINGS: [(i8, Ending); 6] = [
+    (0, Ending::CaughtUp),
+    (1, Ending::SourceSilent),
+    (2, Ending::GivenUp),
+    (3, Ending::Halted),
+    (4, Ending::Unreported),
+    (5, Ending::Uncopied),
+];
+
+wire_struct! {
+    /// Value of type 70.
+    pub struct StopFields {
+        source_has_answered: bool [0..],
+        is_abandoned: bool [0..],
+        is_uncopied: bool [0..],
+        source_has_listed: bool [0..],
+        source_is_hindered: bool [0..],
+        omits_shortfalls: bool [0..],
+        refresh_interval_ms: i64 [0..],
+        /// Null until the stop has a result.
+        partitions: Option<Vec<StoppedPartitionFields>> [0..],
+    }
+}
+
+wire_struct! {
+    /// The end of one copy. An unknown number is -1.
+    pub struct StoppedPartitionFields {
+        partition_index: i32 [0..],
+        ending: i8 [0..],
+        end_offset: i64 [0..],
+        source_end_offset: i64 [0..],
+        decided_end: i64 [0..],
+        least_records: i64 [0..],
+        most_records: i64 [0..],
+        decided_records: i64 [0..],
+        open_transactions: i32 [0..],
+        age_ms: i64 [0..],
+    }
+}
+
+/// Rounds up, so that an age stays an upper bound.
+pub(crate) fn age_to_millis(age: Option<Duration>) -> i64 {
+    age.map_or(UNKNOWN, |age| {
+        i64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX)
+    })
+}
+
+pub(crate) fn age_of_millis(millis: i64) -> Option<Duration> {
+    u64::try_from(millis).ok().map(Duration::from_millis)
+}
+
+fn known(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
+}
+
+impl StopFields {
+    pub fn of(note: &StopNote) -> Self {
+        let result = note.result.as_ref();
+        let source = result.map(|result| result.source);
+        let partitions = result.map(|result| {
+            let partitions = result.partitions.iter();
+            partitions
+                .map(|(index, partition)| StoppedPartitionFields::of(*index, partition))
+                .collect()
+        });
+
+        Self {
+            source_has_answered: note.source_has_answered,
+            is_abandoned: note.is_abandoned,
+            is_uncopied: note.is_uncopied,
+            source_has_listed: source == Some(SourceAtEnd::Listed),
+            source_is_hindered: source == Some(SourceAtEnd::Hindered),
+            omits_shortfalls: result.is_some_and(|result| result.omits_shortfalls),
+            refresh_interval_ms: age_to_millis(result.map(|result| result.refresh_interval)),
+            partitions,
+        }
+    }
+
+    pub fn into_note(self) -> StopNote {
+        let source = if self.source_has_listed {
+            SourceAtEnd::Listed
+        } else if self.source_is_hindered {
+            SourceAtEnd::Hindered
+        } else {
+            SourceAtEnd::Silent
+        };
+        let result = self.partitions.map(|partitions| StopResult {
+            source,
+            omits_shortfalls: self.omits_shortfalls,
+            refresh_interval: age_of_millis(self.refresh_interval_ms).unwrap_or_default(),
+            partitions: partitions
+                .iter()
+                .map(|fields| (fields.partition_index, fields.to_partition()))
+                .collect(),
+        });
+
+        StopNote {
+            source_has_answered: self.source_has_answered,
+            is_abandoned: self.is_abandoned,
+            is_uncopied: self.is_uncopied,
+            result,
+        }
+    }
+}
+
+impl StoppedPartitionFields {
+    pub(crate) fn of(partition_index: i32, partition: &StoppedPartition) -> Self {
+        let numbered = ENDINGS
+            .iter()
+            .find(|(_, ending)| *ending == partition.ending);
+        Self {
+            partition_index,
+            ending: numbered.map_or(-1, |(number, _)| *number),
+            end_offset: partition.end_offset,
+            source_end_offset: partition.source_end_offset.unwrap_or(UNKNOWN),
+            decided_end: partition.decided_end.unwrap_or(UNKNOWN),
+            least_records: partition.least_records,
+            most_records: partition.most_records.unwrap_or(UNKNOWN),
+            decided_records: partition.decided_records,
+            open_transactions: partition.open_transactions,
+            age_ms: age_to_millis(partition.age),
+        }
+    }
+
+    /// An ending of a later version counts as given up, so that its records stay owed.
+    pub(crate) fn to_partition(&self) -> StoppedPartition {
+        let numbered = ENDINGS.iter().find(|(number, _)| *number == self.ending);
+        StoppedPartition {
+            ending: numbered.map_or(Ending::GivenUp, |(_, ending)| *ending),
+            end_offset: self.end_offset,
+            source_end_offset: known(self.source_end_offset),
+            decided_end: known(self.decided_end),
+            least_records: self.least_records,
+            most_records: known(self.most_records),
+            decided_records: self.decided_records,
+            open_transactions: self.open_transactions,
+            age: age_of_millis(self.age_ms),
+        }
+    }
+}
