@@ -24,8 +24,12 @@ struct Network {
 
 thread_local! { static NETWORK: RefCell<Network> = RefCell::default(); }
 
-pub(crate) fn start() {
+/// Forgets the hosts and the cuts of the last simulation on this thread.
+pub(crate) fn reset() {
     NETWORK.take();
+}
+
+pub(crate) fn start() {
     simulated::set_network(connect);
 }
 
@@ -45,6 +49,10 @@ pub(crate) fn spawned(task: Id) {
 
 pub(crate) fn change(change: impl FnOnce(&mut BTreeMap<(u16, u16), Cut>)) {
     NETWORK.with_borrow(|network| network.cuts.send_modify(change));
+}
+
+pub(crate) fn is_cut(host: u16, port: u16) -> bool {
+    NETWORK.with_borrow(|network| network.cuts.borrow().contains_key(&(host, port)))
 }
 
 fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {

@@ -22,6 +22,7 @@ pub(crate) fn from_env(count: &str, default_count: u64) -> Range<u64> {
 pub(crate) fn run<T>(seed: u64, simulation: impl Future<Output = T>) -> Result<T, String> {
     set_seed(seed);
     crate::digest::reset();
+    crate::network::reset();
 
     let runtime = Builder::new_current_thread()
         .enable_time()

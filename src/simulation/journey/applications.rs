@@ -68,6 +68,8 @@ pub(super) struct Applications {
     written: u64,
     transactions: BTreeMap<ProducerId, Transaction>,
     acknowledged: Numbers,
+    /// The acknowledged records that were written in a transaction.
+    transactional: Numbers,
     /// Records that retention, compaction or the loss of a disk has removed somewhere.
     expired: Numbers,
     /// By group: the records that it has read, or that an operator has let it pass.
@@ -110,6 +112,7 @@ impl Applications {
             transactions: BTreeMap::new(),
             last_commits: BTreeMap::new(),
             acknowledged: Numbers::new(),
+            transactional: Numbers::new(),
             expired: Numbers::new(),
             read: Default::default(),
             has_streams_group: chance(15),
@@ -155,6 +158,18 @@ impl Applications {
     /// The acknowledged records that must still exist.
     pub(super) fn needed(&self) -> Numbers {
         &self.acknowledged - &self.expired
+    }
+
+    pub(super) fn acknowledged(&self) -> &Numbers {
+        &self.acknowledged
+    }
+
+    pub(super) fn is_transactional(&self, record: u64) -> bool {
+        self.transactional.contains(&record)
+    }
+
+    pub(super) fn is_expired(&self, record: u64) -> bool {
+        self.expired.contains(&record)
     }
 
     pub(super) fn acknowledge(&mut self, records: impl IntoIterator<Item = u64>) {
@@ -415,6 +430,7 @@ impl Applications {
             }
         });
         if commits {
+            self.transactional.extend(&transaction.records);
             self.acknowledged.extend(transaction.records);
         }
     }

@@ -19,9 +19,12 @@ use truemirror_config::Config;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
 use truemirror_preflight::plan::plan;
+use truemirror_preflight::survey;
+use truemirror_readiness::Depth;
 
 use crate::chance::{below, chance, one_of};
 use crate::kafka::Kafka;
+use crate::network;
 
 pub(super) const STATE_PARTITIONS: i32 = 2;
 
@@ -33,6 +36,15 @@ pub(super) struct Settings {
     pub(super) rescue: bool,
     /// The mirror names the mirror of the opposite direction as its `pair`.
     pub(super) has_pair: bool,
+}
+
+/// How well the hosts of a mirror reach its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    Full,
+    /// Some paths are cut.
+    Partial,
+    None,
 }
 
 #[derive(Debug)]
@@ -69,6 +81,8 @@ pub(super) struct Deployment {
     settings: Settings,
     /// A supervisor starts the processes again and again.
     pub(super) is_installed: bool,
+    /// The operator has stopped topics, and has not started all of them again.
+    pub(super) has_stopped_topics: bool,
     /// With a `method`, each stretch of offsets without records counts as slow.
     pub(super) fill_method: Option<&'static str>,
     /// Further lines of `[[mirror]]`.
@@ -98,6 +112,7 @@ impl Deployment {
             destination: destination.clone(),
             settings,
             is_installed: false,
+            has_stopped_topics: false,
             fill_method: None,
             keys: String::new(),
             first_active: None,
@@ -185,6 +200,22 @@ impl Deployment {
         self.processes.iter().map(|process| process.port).collect()
     }
 
+    pub(super) fn contact(&self) -> Contact {
+        let ports = self.source.ports();
+        let mut cuts = Vec::new();
+        for host in self.hosts() {
+            cuts.extend(ports.iter().map(|port| network::is_cut(host, *port)));
+        }
+
+        if !self.source.answers() || !cuts.contains(&false) {
+            Contact::None
+        } else if cuts.contains(&true) {
+            Contact::Partial
+        } else {
+            Contact::Full
+        }
+    }
+
     pub(super) fn settings(&self) -> Settings {
         self.settings
     }
@@ -255,6 +286,17 @@ impl Deployment {
         }
     }
 
+    /// The verdicts of `status --json` if no process answers, and the command has the file.
+    pub(super) fn verdicts_without_process(&self) -> impl Future<Output = Vec<Value>> + use<> {
+        let config = self.config(self.processes[0].port);
+        async move {
+            let time_limit = Duration::from_millis(1_500);
+            let verdicts = survey::verdicts::of_file(&config, Depth::Lag, time_limit).await;
+            let as_json = |verdict| serde_json::to_value(verdict).unwrap();
+            verdicts.iter().map(as_json).collect()
+        }
+    }
+
     /// Runs a command for this mirror at one of its processes.
     pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
         let count = self.processes.len();
@@ -272,7 +314,7 @@ impl Deployment {
             Output::Stdout.take();
             Output::Stderr.take();
             let command = CommandLine::read(line.split(' ')).unwrap().command;
-            let result = call(command).await.map(|code| code == 0);
+            let result = call(command).await;
 
             let output = Output::Stdout.take();
             let errors = Output::Stderr.take();
@@ -301,7 +343,8 @@ impl Deployment {
 /// The end of a command.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    pub(super) result: Result<bool, OperateError>,
+    /// The exit code, or the error that ends the command.
+    pub(super) result: Result<u8, OperateError>,
     pub(super) output: String,
     /// Standard error.
     pub(super) errors: String,
@@ -310,12 +353,12 @@ pub(super) struct Outcome {
 impl Outcome {
     /// True for the exit code 0.
     pub(super) fn is_done(&self) -> bool {
-        matches!(self.result, Ok(true))
+        matches!(self.result, Ok(0))
     }
 }
 
 async fn run(config: Config, mut file: watch::Receiver<Option<Config>>) {
-    crate::network::place(tokio::task::id(), config.listener.bind.port());
+    network::place(tokio::task::id(), config.listener.bind.port());
     let metrics = Metrics::new("0").unwrap();
     let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
     loop {

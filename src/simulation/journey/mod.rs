@@ -13,10 +13,14 @@
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
 //! | `runbook/life` | a pair whose topics, groups, rights and clusters change, and whose sites die or are split |
+//! | `runbook/outages` | a planned stop during which the source is away for some seconds |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
 //! | `promises` | the comparison of a source and its copy |
+//! | `judge` | the comparison of the commands' statements with the truth |
+//! | `statements` | the reading of these statements |
+//! | `true_loss` | the records that a copy lacks while a command runs |
 //! | `fillers` | the check that no consumer sees a filler |
 //! | `announcements` | the deletions and truncations that `plan` and dry runs show |
 //! | `deployment` | the processes of a mirror, and the commands |
@@ -29,9 +33,12 @@ mod applications;
 mod broker_faults;
 mod deployment;
 mod fillers;
+mod judge;
 mod promises;
 mod runbook;
+mod statements;
 mod story;
+mod true_loss;
 mod world;
 
 use std::sync::Mutex;
@@ -105,7 +112,7 @@ async fn copy_one_way(story: Story) -> Ways {
     Ways::new()
 }
 
-/// Runs a journey. Returns its story, and the ways of its fills or the broken promise.
+/// Runs a journey. Returns its story, and the ways of its fills or the broken promises.
 fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let story = Story::default();
     let travelling = Box::pin(async {
@@ -134,7 +141,12 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     });
 
     let result = seeds::run(seed, travelling);
-    (story.since(0), result)
+    let mut faults = story.objections();
+    if faults.is_empty() {
+        return (story.since(0), result);
+    }
+    faults.extend(result.err());
+    (story.since(0), Err(faults.join(" | ")))
 }
 
 /// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer,

@@ -11,7 +11,10 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Story(Arc<Mutex<Vec<u8>>>);
+pub(super) struct Story {
+    text: Arc<Mutex<Vec<u8>>>,
+    objections: Arc<Mutex<Vec<String>>>,
+}
 
 impl Story {
     /// Records the log of this thread until the guard is dropped. RUST_LOG sets the level.
@@ -26,19 +29,29 @@ impl Story {
         set_default(subscriber.finish())
     }
 
+    /// Records a false statement of a command. The journey goes on, and fails at its end.
+    pub(super) fn object(&self, objection: String) {
+        tracing::error!(objection, "a statement is false");
+        self.objections.lock().unwrap().push(objection);
+    }
+
+    pub(super) fn objections(&self) -> Vec<String> {
+        self.objections.lock().unwrap().clone()
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.0.lock().unwrap().len()
+        self.text.lock().unwrap().len()
     }
 
     /// The text that was recorded after the story had this length.
     pub(super) fn since(&self, length: usize) -> String {
-        String::from_utf8_lossy(&self.0.lock().unwrap()[length..]).into_owned()
+        String::from_utf8_lossy(&self.text.lock().unwrap()[length..]).into_owned()
     }
 }
 
 impl Write for Story {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
+        self.text.lock().unwrap().write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -21,6 +21,16 @@ use crate::kafka::{Cleaner, Configs, Kafka, State};
 /// Each cluster draws its number of brokers from these.
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
+/// The words of the story for the events that can make a command fail.
+const DISTURBANCES: [&str; 5] = [
+    "a process is killed",
+    "goes down",
+    "other brokers lead",
+    "a path is cut",
+    // A process notices a cut path some seconds later.
+    "this process cannot reach",
+];
+
 /// The events that may happen now, beside the work of the applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Events {
@@ -206,6 +216,19 @@ impl World {
             removals,
             dropped: RefCell::default(),
         }
+    }
+
+    pub(super) fn mirror_named(&self, name: &str) -> &RefCell<Deployment> {
+        let mut mirrors = self.mirrors.iter().chain(&self.neighbour);
+        let mirror = mirrors.find(|mirror| mirror.borrow().name == name);
+        mirror.unwrap_or_else(|| panic!("a command names the unknown mirror {name}"))
+    }
+
+    /// True if a fault can have hit a command since the story had this length.
+    pub(super) fn is_disturbed_since(&self, story_length: usize) -> bool {
+        let story = self.story.since(story_length);
+        let loses_requests = self.clusters[0].state().faults.lost_requests > 0.0;
+        loses_requests || DISTURBANCES.iter().any(|event| story.contains(event))
     }
 
     pub(super) fn has_retention(&self) -> bool {

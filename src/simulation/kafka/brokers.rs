@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use truemirror_host::random::random;
 use truemirror_host::simulated::Listener;
+use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::RequestHeader;
@@ -20,7 +21,7 @@ use crate::digest;
 /// Longer than any simulation.
 const FOR_EVER: Duration = Duration::from_secs(1_000_000);
 
-/// The rates of injected faults, in percent of all requests.
+/// The injected faults. Rates are in percent of all requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Faults {
     /// The connection is closed before the request is carried out.
@@ -29,6 +30,8 @@ pub(crate) struct Faults {
     pub(crate) lost_responses: f64,
     /// The response takes seconds.
     pub(crate) late_responses: usize,
+    /// Each fetch takes this much longer, as over a slow link.
+    pub(crate) fetch_time: Duration,
     /// A fetch gets no records although there are some.
     pub(crate) empty_fetches: usize,
     /// Followers take seconds to catch up.
@@ -183,6 +186,11 @@ impl Kafka {
             let header = RequestHeader::decode(&mut frame).unwrap();
             let is_unconfirmed = header.api_key == WriteTxnMarkersRequest::API_KEY
                 && chance(faults.unconfirmed_markers);
+            let link_time = if header.api_key == FetchRequest::API_KEY {
+                faults.fetch_time
+            } else {
+                Duration::ZERO
+            };
             let response = self.respond(node, header, frame).await;
 
             let delay = if is_unconfirmed || chance(faults.late_responses) {
@@ -190,7 +198,7 @@ impl Kafka {
             } else {
                 millis_below(4)
             };
-            sleep(delay).await;
+            sleep(delay + link_time).await;
 
             if self.state().is_silent {
                 continue;

@@ -204,13 +204,25 @@ impl Kafka {
         self.bootstrap_servers().iter().map(port).collect()
     }
 
+    /// False while the cluster is killed or silent.
+    pub(crate) fn answers(&self) -> bool {
+        !self.state().is_silent && !self.0.running.lock().unwrap().is_empty()
+    }
+
     /// Starts all nodes. Each partition gets a new leader epoch.
     pub(crate) fn start(&self) {
-        let brokers = self.change(|state| {
-            state.is_silent = false;
+        self.change(|state| {
             state.start_brokers();
             state.restart_leaders();
-            state.live_brokers()
+        });
+        self.listen();
+    }
+
+    /// Opens the ports again. The partitions keep their leaders.
+    pub(crate) fn listen(&self) {
+        let brokers: Vec<i32> = self.change(|state| {
+            state.is_silent = false;
+            state.brokers.keys().copied().collect()
         });
 
         let mut running = self.0.running.lock().unwrap();

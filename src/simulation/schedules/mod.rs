@@ -216,6 +216,7 @@ impl World {
         let [lost_requests, lost_responses] = [0; 2].map(|_| self.rng.random_range(0.0..6.0));
         let mut percent = |most| self.rng.random_range(0..=most);
         Faults {
+            fetch_time: Duration::ZERO,
             lost_requests,
             lost_responses,
             late_responses: percent(4),

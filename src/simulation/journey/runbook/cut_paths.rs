@@ -32,6 +32,7 @@ impl<'w> Operator<'w> {
             }
             cut(world, hosts);
             sleep(millis_below(one_of(&[1_000, 20_000]))).await;
+            operator.judge_chain("after a cut").await;
         }
 
         if chance(60) {

@@ -5,6 +5,7 @@ mod cut_paths;
 pub(super) mod life;
 pub(super) mod old_sources;
 mod one_way;
+mod outages;
 mod remedies;
 mod switches;
 
@@ -19,7 +20,10 @@ use truemirror_cli::operate::OperateError;
 use super::announcements::Announcements;
 use super::applications::Numbers;
 use super::deployment::{Deployment, Outcome};
+use super::judge::Judge;
 use super::promises::MirroredClusters;
+use super::statements::{WAITING_STOP, has_stopped};
+use super::true_loss::Duty;
 use super::world::{Events, World, abort_open_transactions};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::kafka::Kafka;
@@ -33,6 +37,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(700);
 enum Failover {
     /// By the runbook: the operator waits for the last records and offsets.
     Planned,
+    /// As planned, but with a backlog, and the source is away for some seconds of the stop.
+    Interrupted,
     /// The source lives, and the operator does not wait.
     Hasty,
     /// The source lives, and the mirror is paused.
@@ -80,10 +86,12 @@ impl<'w> Operator<'w> {
         operator.start_mirrors().await;
         for _ in 0..2 + below(2) {
             operator.watch_mirrors().await;
+            operator.judge_chain("between two failovers").await;
             operator.fail_over().await;
             operator.start_mirrors().await;
         }
         operator.await_equal_copies().await;
+        operator.judge_chain("with equal copies").await;
     }
 
     fn start_applications(&self) {
@@ -111,20 +119,59 @@ impl<'w> Operator<'w> {
         })
     }
 
+    /// The judge of a mirror that must copy all topics whole.
+    fn judge(&self, mirror: &'w Mirror, step: &'static str) -> Judge<'w> {
+        Judge {
+            world: self.world,
+            mirror,
+            duty: Duty::default(),
+            step,
+        }
+    }
+
+    /// Judges the statements about each mirror of the chain.
+    async fn judge_chain(&self, step: &'static str) {
+        for mirror in self.chain() {
+            Box::pin(self.judge(mirror, step).hear()).await;
+        }
+    }
+
+    /// Starts the processes of a mirror, and judges their first statements.
+    async fn judge_new_processes(&self, judge: &Judge<'_>) {
+        judge.mirror.borrow_mut().is_installed = true;
+        // Killed processes need a moment to close their ports.
+        sleep(Duration::from_millis(10)).await;
+        judge.mirror.borrow_mut().supervise();
+        sleep(millis_below(one_of(&[10, 100, 1_000, 5_000]))).await;
+        Box::pin(judge.hear()).await;
+    }
+
+    /// Stops all topics with `--wait`, and judges the result.
+    async fn stop_and_wait(&self, judge: &Judge<'_>) {
+        let before = judge.before();
+        let words = format!("stop {WAITING_STOP}");
+        let outcome = self.repeat_command(judge.mirror, &words, has_stopped).await;
+        Box::pin(judge.judge_stop(before, &outcome)).await;
+    }
+
     /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a
     /// while.
     async fn repeat_until_ok<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
         let begun = Instant::now();
         let events = self.world.events.get();
+        let mut calm_since: Option<Instant> = None;
         loop {
-            match check().await {
-                Ok(value) => {
+            match (check().await, calm_since) {
+                (Ok(value), _) => {
                     self.world.events.set(events);
                     return value;
                 }
-                Err(fault) if begun.elapsed() > STEP_LIMIT * 2 => panic!("{fault}"),
-                Err(_) if begun.elapsed() > STEP_LIMIT => self.world.events.set(Events::None),
-                Err(_) => {}
+                (Err(fault), Some(since)) if since.elapsed() > STEP_LIMIT => panic!("{fault}"),
+                (Err(_), None) if begun.elapsed() > STEP_LIMIT => {
+                    self.world.events.set(Events::None);
+                    calm_since = Some(Instant::now());
+                }
+                (Err(_), _) => {}
             }
             sleep(POLL_PAUSE).await;
         }
@@ -182,11 +229,19 @@ impl<'w> Operator<'w> {
                 is_quiet, "the operator starts a mirror"
             );
 
+            if chance(30) {
+                Box::pin(self.judge(mirror, "before a start").hear()).await;
+            }
+
             let policy = mirror.borrow().settings().on_divergence;
             let planned_logs = self.check(mirror, |clusters| clusters.source_logs());
             let planning = mirror.borrow().plan();
             let mut announced = Announcements::of_plan(&planning.await);
             mirror.borrow_mut().is_installed = true;
+            if chance(50) {
+                self.judge_new_processes(&self.judge(mirror, "right after a start"))
+                    .await;
+            }
             self.await_mirroring(mirror, &mut announced).await;
 
             let destroyed = destination.state().destroyed.clone();
@@ -331,6 +386,7 @@ impl<'w> Operator<'w> {
             Ok(())
         })
         .await;
+        mirror.borrow_mut().has_stopped_topics = false;
     }
 
     /// After an unplanned failover, the applications create a topic again that was too new for the
@@ -358,6 +414,7 @@ impl<'w> Operator<'w> {
             self.world.lose_tail(&self.world.clusters[self.active]);
             self.may_differ = true;
             sleep(millis_below(5_000)).await;
+            self.judge_chain("after the source has lost its tail").await;
             if chance(70) {
                 self.await_equal_copies().await;
             }
@@ -378,6 +435,11 @@ impl<'w> Operator<'w> {
             self.await_equal_copies().await;
         } else if chance(25) {
             self.await_equal_copies().await;
+        } else if chance(15) {
+            let judge = self.judge(self.chain()[0], "right after a restart");
+            judge.mirror.borrow_mut().kill_all();
+            (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
+            self.judge_new_processes(&judge).await;
         }
     }
 
@@ -414,6 +476,7 @@ impl<'w> Operator<'w> {
     async fn fail_over(&mut self) {
         let chain = self.chain();
         let failover = match chain[0].borrow().settings().on_divergence {
+            _ if chance(10) => Failover::Interrupted,
             "fail" => one_of(&[Failover::Planned, Failover::Hasty]),
             _ => one_of(&[
                 Failover::Planned,
@@ -428,22 +491,24 @@ impl<'w> Operator<'w> {
         let (last, others) = chain.split_last().unwrap();
         match failover {
             Failover::Planned => self.await_equal_copies().await,
+            Failover::Interrupted => Box::pin(self.stop_through_outage(chain[0])).await,
             Failover::Hasty | Failover::Unplanned => {}
             Failover::Paused => {
                 self.repeat_command(last, "pause --all", Outcome::is_done)
                     .await;
                 sleep(millis_below(3_000)).await;
+                Box::pin(self.judge(last, "during a pause").hear()).await;
             }
         }
 
-        let is_exact =
-            failover == Failover::Planned || (failover == Failover::Hasty && !self.may_differ);
+        let is_planned = matches!(failover, Failover::Planned | Failover::Interrupted);
+        let is_exact = is_planned || (failover == Failover::Hasty && !self.may_differ);
         let losses = if is_exact {
             Losses::Forbidden
         } else {
             Losses::Possible
         };
-        if failover != Failover::Planned {
+        if !is_planned {
             (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
         }
         let crashes =
@@ -553,6 +618,7 @@ impl<'w> Operator<'w> {
             match below(10) {
                 0 if self.world.neighbour.is_none() && !has_pair => {
                     beside.borrow_mut().is_installed = false;
+                    beside.borrow_mut().has_stopped_topics = false;
                     self.world.wipe(&source);
                 }
                 1 | 2 => self.world.lose_tail(&source),
@@ -565,11 +631,18 @@ impl<'w> Operator<'w> {
     }
 
     /// Stops a mirror. The forecast and the log must count each record that the copy lacks then.
-    async fn stop(&mut self, mirror: &Mirror, losses: Losses) {
+    async fn stop(&mut self, mirror: &'w Mirror, losses: Losses) {
+        // The commands take time, in which the mirror catches up or finds its source dead. Most
+        // stops must work without that.
+        let judge = self.judge(mirror, "at a stop");
+        if chance(25) {
+            Box::pin(judge.hear()).await;
+        }
+
         let has_verdict = |outcome: &Outcome| {
             matches!(
                 outcome.result,
-                Ok(true) | Err(OperateError::AboveLimit(_) | OperateError::NoTopic { .. })
+                Ok(0) | Err(OperateError::AboveLimit(_) | OperateError::NoTopic { .. })
             )
         };
 
@@ -578,8 +651,13 @@ impl<'w> Operator<'w> {
             .await;
 
         let log_start = self.world.story.len();
-        self.repeat_command(mirror, "stop --all --yes", Outcome::is_done)
-            .await;
+        if chance(50) {
+            self.stop_and_wait(&judge).await;
+        } else {
+            self.repeat_command(mirror, "stop --all --yes", Outcome::is_done)
+                .await;
+        }
+        mirror.borrow_mut().has_stopped_topics = true;
         self.repeat_until_ok(async || {
             let rows = self.describe(mirror).await;
             match rows.iter().find(|row| row["state"] != "STOPPED") {

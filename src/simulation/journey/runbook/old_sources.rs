@@ -50,6 +50,7 @@ impl<'w> Operator<'w> {
             if phase == Phase::Outage {
                 operator.leave_gaps(has_reader).await;
             }
+            operator.judge_chain("before a fill").await;
             let goes_on = Box::pin(operator.fill()).await;
             let fills = std::mem::take(&mut world.clusters[1].state().fills);
             for fill in fills {
@@ -204,6 +205,10 @@ impl<'w> Operator<'w> {
                 await_fill(destination).await;
                 restart(destination).await;
             }
+            4..7 => {
+                await_fill(destination).await;
+                self.judge_chain("during a fill").await;
+            }
             _ => {}
         }
 
@@ -214,6 +219,7 @@ impl<'w> Operator<'w> {
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
         Box::pin(self.await_equal_copies()).await;
+        self.judge_chain("after a fill").await;
         true
     }
 

@@ -1,8 +1,6 @@
 //! The operator of a mirror with a prefix or a late start: the copy, a stop, and for a late start
 //! the way back.
 
-use std::collections::BTreeMap;
-
 use tokio::time::sleep;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::records::Record;
@@ -11,7 +9,7 @@ use super::Operator;
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::GROUPS;
-use crate::journey::deployment::Outcome;
+use crate::journey::true_loss::{Duty, Starts};
 use crate::journey::world::{Events, World, abort_open_transactions};
 use crate::kafka::Kafka;
 
@@ -34,9 +32,6 @@ fn log_of(cluster: &Kafka, topic: &str, index: i32) -> Result<LogContent, String
         committed: log.committed(),
     })
 }
-
-/// The first offset that the copy of each partition must have.
-type Starts = BTreeMap<TopicPartition, i64>;
 
 /// `start` is the value of `topics.start`.
 fn expected_starts(world: &World, start: &str) -> Starts {
@@ -111,7 +106,19 @@ impl<'w> Operator<'w> {
         let starts = expected_starts(world, start);
         let are_equal = async || compare_copies(world, prefix, &starts);
 
+        let mut judge = operator.judge(mirror, "before the first start");
+        judge.duty = Duty {
+            topics: None,
+            prefix,
+            starts: starts.clone(),
+        };
+        Box::pin(judge.hear()).await;
+
         mirror.borrow_mut().is_installed = true;
+        if chance(50) {
+            judge.step = "right after the first start";
+            operator.judge_new_processes(&judge).await;
+        }
         while chance(50) {
             sleep(millis_below(6_000)).await;
             mirror.borrow_mut().kill_all();
@@ -130,14 +137,15 @@ impl<'w> Operator<'w> {
 
         world.events.set(Events::Kills);
         sleep(millis_below(20_000)).await;
+        judge.step = "during the copy";
+        Box::pin(judge.hear()).await;
         world.applications.borrow_mut().stop();
         world.events.set(Events::None);
         source.change(abort_open_transactions);
         operator.repeat_until_ok(&are_equal).await;
 
-        operator
-            .repeat_command(mirror, "stop --all --yes --wait", Outcome::is_done)
-            .await;
+        judge.step = "at a stop";
+        operator.stop_and_wait(&judge).await;
         are_equal().await.unwrap();
         assert_commits_are_copied(world, prefix, &starts);
 
@@ -163,6 +171,7 @@ impl<'w> Operator<'w> {
         way_back.borrow_mut().kill_all();
         sleep(millis_below(30_000)).await;
         copy.start();
+        Box::pin(self.judge(way_back, "after an outage").hear()).await;
         sleep(millis_below(60_000)).await;
         self.assert_nothing_is_lost();
     }

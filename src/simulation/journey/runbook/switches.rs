@@ -15,6 +15,7 @@ use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::FORGOTTEN;
 use crate::journey::deployment::Outcome;
+use crate::journey::judge::Readiness;
 use crate::journey::world::{Events, World};
 use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 
@@ -38,6 +39,11 @@ fn has_given_up(outcome: &Outcome) -> bool {
         .contains("the clients of mirrored topics stay at the source")
 }
 
+fn switch_words(fences: bool) -> String {
+    let flag = if fences { " --fence" } else { "" };
+    format!("switch --all --yes --timeout 20s{flag}")
+}
+
 impl<'w> Operator<'w> {
     pub(crate) async fn switch_back_and_forth(world: &'w World) {
         let mut operator = Self::new(world);
@@ -49,6 +55,7 @@ impl<'w> Operator<'w> {
 
         for _ in 0..2 + below(2) {
             Box::pin(operator.watch_pair()).await;
+            operator.judge_chain("between two moves").await;
             let repairs = operator.copying().borrow().settings().on_divergence != "fail";
             if repairs && chance(25) {
                 Box::pin(operator.lose_active_cluster()).await;
@@ -61,6 +68,7 @@ impl<'w> Operator<'w> {
         }
 
         Box::pin(operator.await_equal_copies()).await;
+        operator.judge_chain("with equal copies").await;
         Box::pin(operator.check_standby()).await;
         if chance(50) {
             Box::pin(operator.forget_producer()).await;
@@ -184,6 +192,9 @@ impl<'w> Operator<'w> {
         info!("the operator fails over without the source");
         let mirror = self.copying();
         self.surprise_mirror();
+        // Both clusters get other records at the same offsets.
+        let contested_batches = one_of(&[0, 0, 1, 5]);
+        self.write_to_first_partition(contested_batches);
         self.world.applications.borrow_mut().crash();
         self.lose_sources(&[mirror]).await;
         self.stop(mirror, Losses::Possible).await;
@@ -191,6 +202,7 @@ impl<'w> Operator<'w> {
 
         self.move_applications();
         self.may_differ = true;
+        self.write_to_first_partition(contested_batches);
         sleep(millis_below(4_000)).await;
 
         // The operator can read the plan before the processes beside the old source start again.
@@ -198,10 +210,20 @@ impl<'w> Operator<'w> {
         self.copying().borrow_mut().is_installed = !reads_plan;
         self.return_sources(&[mirror]).await;
         if reads_plan {
+            sleep(millis_below(one_of(&[100, 10_000]))).await;
+            self.judge_chain("with the old source back, and its processes down")
+                .await;
             Box::pin(self.start_mirrors()).await;
         } else {
+            let judge = self.judge(self.copying(), "with the old source back");
+            self.judge_new_processes(&judge).await;
             Box::pin(self.await_turn()).await;
         }
+    }
+
+    fn write_to_first_partition(&self, batches: usize) {
+        let mut applications = self.world.applications.borrow_mut();
+        (0..batches).for_each(|_| applications.write_to_first_partition());
     }
 
     /// A producer writes until the applications stop, at most for `time`.
@@ -226,6 +248,7 @@ impl<'w> Operator<'w> {
             }
         }
         self.await_former_state().await;
+        self.judge_chain("after a switch in vain").await;
     }
 
     /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
@@ -278,13 +301,22 @@ impl<'w> Operator<'w> {
         world.applications.borrow_mut().follow_commits();
         let log_start = world.story.len();
 
+        // Only applications at rest leave the state that the commands have called ready.
+        let mut readiness = None;
+        if victim.is_none() && chance(60) {
+            self.stop_applications();
+            let judge = self.judge(self.copying(), "before a switch");
+            readiness = Some(Box::pin(judge.hear_before(&switch_words(fences))).await);
+        }
+
         let producing = async {
             if !fences {
                 self.write_steadily(millis_below(3_000)).await;
                 self.stop_applications();
             }
         };
-        join(Box::pin(self.repeat_switch(fences, victim)), producing).await;
+        let switching = self.repeat_switch(fences, victim, readiness);
+        join(Box::pin(switching), producing).await;
         self.stop_applications();
 
         self.check_switched();
@@ -296,6 +328,10 @@ impl<'w> Operator<'w> {
         );
 
         self.move_applications();
+        if chance(50) {
+            sleep(millis_below(one_of(&[100, 3_000]))).await;
+            self.judge_chain("right after a switch").await;
+        }
         Box::pin(self.await_turn()).await;
         assert_eq!(
             self.denials(source, APPLICATIONS),
@@ -320,10 +356,19 @@ impl<'w> Operator<'w> {
         }
     }
 
-    async fn repeat_switch(&self, fences: bool, victim: Option<Victim>) {
-        let flag = if fences { " --fence" } else { "" };
-        let words = format!("switch --all --yes --timeout 20s{flag}");
+    async fn repeat_switch(
+        &self,
+        fences: bool,
+        victim: Option<Victim>,
+        readiness: Option<Readiness>,
+    ) {
+        let words = switch_words(fences);
         let mut outcome = Box::pin(self.switch_and_kill(&words, victim)).await;
+        if let (Some(readiness), Some(first)) = (&readiness, &outcome) {
+            let judge = self.judge(self.copying(), "at a switch");
+            judge.judge_switch(readiness, first);
+        }
+
         let mut failures = 0;
 
         self.repeat_until_ok(async || {
@@ -482,6 +527,8 @@ impl<'w> Operator<'w> {
             Err(format!("a forgotten producer is not named: {alarmed:?}"))
         })
         .await;
+
+        self.judge_chain("with a forgotten producer").await;
 
         let settings = self.copying().borrow().settings();
         if settings.on_divergence == "fail" {

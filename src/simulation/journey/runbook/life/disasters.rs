@@ -12,6 +12,7 @@ use super::{Life, pause};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::runbook::restart;
+use crate::journey::statements::{WAITING_STOP, has_stopped};
 use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
 
@@ -50,6 +51,10 @@ impl Life<'_> {
         for _ in 0..=below(2) {
             pause().await;
             self.fail_over(below(2)).await;
+        }
+
+        if chance(50) {
+            self.judge_sites("with split sites").await;
         }
 
         info!("the sites reach each other again");
@@ -104,24 +109,31 @@ impl Life<'_> {
 
     /// The command must succeed, whatever the site has heard of the other one.
     async fn fail_over(&mut self, to: usize) {
-        let words = "failover --all --yes --wait";
+        let judge = self.judge(1 - to, "at a failover");
+        let before = judge.before();
+        let words = format!("failover {WAITING_STOP}");
         let has_ended = |outcome: &Outcome| {
-            outcome.is_done() || matches!(outcome.result, Err(OperateError::NoTopic { .. }))
+            has_stopped(outcome) || matches!(outcome.result, Err(OperateError::NoTopic { .. }))
         };
         let outcome = self
             .operator
-            .repeat_command(&self.world.mirrors[1 - to], words, has_ended)
+            .repeat_command(&self.world.mirrors[1 - to], &words, has_ended)
             .await;
 
         // A cluster that was built anew may have no topic yet. The applications then stay where
         // they are.
-        if !outcome.is_done() {
+        if !has_stopped(&outcome) {
             let state = self.world.clusters[to].state();
             let has_topic = self
                 .used
                 .keys()
                 .any(|name| state.topics.contains_key(*name));
             return assert!(!has_topic, "a failover finds no topic");
+        }
+
+        // A repeated failover repeats the result of the first one.
+        if self.has_applications_at(1 - to) {
+            Box::pin(judge.judge_stop(before, &outcome)).await;
         }
 
         self.main = to;

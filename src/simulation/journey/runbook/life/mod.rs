@@ -13,9 +13,10 @@ use truemirror_domain::topics::write_fence::denial;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::Operator;
-use super::remedies::KEYS;
+use super::remedies::{Attempts, KEYS};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
+use crate::journey::judge::Judge;
 use crate::journey::world::{Events, World};
 use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
 use crate::network;
@@ -51,6 +52,8 @@ struct Life<'w> {
     steps: usize,
     /// The paths of the processes can be cut.
     has_network: bool,
+    /// The remedies that the operator has followed in this step.
+    attempts: Attempts,
 }
 
 pub(in crate::journey) async fn live(world: &World) {
@@ -67,7 +70,8 @@ pub(in crate::journey) async fn live(world: &World) {
         mirror.keys = KEYS.to_owned();
         mirror.is_installed = has_one_file;
         mirror.first_active = has_one_file.then(|| world.clusters[0].bootstrap_servers().remove(0));
-        mirror.configure(|settings| settings.on_divergence = one_of(&["recreate", "truncate"]));
+        let policy = one_of(&["recreate", "recreate", "truncate", "truncate", "fail"]);
+        mirror.configure(|settings| settings.on_divergence = policy);
     }
 
     let mut life = Life {
@@ -77,6 +81,7 @@ pub(in crate::journey) async fn live(world: &World) {
         main: 0,
         steps: 0,
         has_network,
+        attempts: Attempts::default(),
     };
 
     life.create("t0").await;
@@ -93,6 +98,10 @@ pub(in crate::journey) async fn live(world: &World) {
         Box::pin(life.step()).await;
         pause().await;
         life.check();
+        // The next step must also work without the time that the commands take.
+        if chance(60) {
+            life.judge_sites("after a step").await;
+        }
     }
 
     life.switch(None, 1 - life.main).await;
@@ -108,9 +117,57 @@ fn sides(active: usize) -> Vec<usize> {
     one_of(&[vec![active], vec![0, 1], vec![1, 0]])
 }
 
-impl Life<'_> {
+impl<'w> Life<'w> {
+    /// The judge of the mirror that copies from this side.
+    fn judge(&self, side: usize, step: &'static str) -> Judge<'w> {
+        let mirror = &self.world.mirrors[side];
+        let include = mirror.borrow().settings().include;
+        let is_selected = |name: &str| include == "t.*" || include == name;
+        let in_use = self
+            .used
+            .iter()
+            .filter(|(name, used)| used.side == side && is_selected(name));
+
+        let mut judge = self.operator.judge(mirror, step);
+        judge.duty.topics = Some(in_use.map(|(name, _)| (*name).into()).collect());
+        judge
+    }
+
+    fn has_applications_at(&self, side: usize) -> bool {
+        self.used.values().any(|used| used.side == side)
+    }
+
+    /// Judges the statements about each mirror whose source is in use.
+    async fn judge_sites(&self, step: &'static str) {
+        for side in [0, 1] {
+            if self.has_applications_at(side) {
+                Box::pin(self.judge(side, step).hear()).await;
+            }
+        }
+    }
+
+    /// For a while, the files of the two sites select different topics. No remedy may need a topic
+    /// that its mirror does not select.
+    async fn narrow_selection(&self) {
+        let mirror = &self.world.mirrors[below(2)];
+        mirror
+            .borrow_mut()
+            .configure(|settings| settings.include = "t0");
+        pause().await;
+        self.judge_sites("with different selections").await;
+        mirror
+            .borrow_mut()
+            .configure(|settings| settings.include = "t.*");
+        sleep(super::POLL_PAUSE).await;
+    }
+
     async fn step(&mut self) {
         self.steps += 1;
+        self.attempts = Attempts::default();
+        if chance(5) {
+            Box::pin(self.narrow_selection()).await;
+        }
+
         let name = one_of(&["t0", "t1", "t1", "t2"]);
         let Some(side) = self.used.get(name).map(|used| used.side) else {
             return self.create(name).await;
@@ -293,7 +350,7 @@ impl Life<'_> {
     async fn follow_remedies(&self) -> Result<(), String> {
         let outcome = self
             .operator
-            .follow_remedies(|name| Some(self.used.get(name)?.side))
+            .follow_remedies(&self.attempts, |name| Some(self.used.get(name)?.side))
             .await;
         self.check();
         if outcome.is_err() {
@@ -318,10 +375,20 @@ impl Life<'_> {
             one_of(&["", " --fence"])
         );
 
+        let judge = self.judge(1 - to, "at a switch");
+        let mut readiness = None;
+        if self.has_applications_at(1 - to) && chance(50) {
+            readiness = Some(Box::pin(judge.hear_before(&words)).await);
+        }
+
         self.operator
             .repeat_until_ok(async || {
                 let running = self.world.mirrors[1 - to].borrow().command(&words);
-                match running.await {
+                let outcome = running.await;
+                if let Some(readiness) = readiness.take() {
+                    judge.judge_switch(&readiness, &outcome);
+                }
+                match outcome {
                     outcome if outcome.is_done() => Ok(()),
                     outcome => {
                         let followed = self.follow_remedies().await;

@@ -1,0 +1,349 @@
+//! Compares the statements of the commands with the truth, and objects to each false one. Must not
+//! change a cluster, nor know the runbook.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::sleep;
+use truemirror_cli::exit::INCOMPLETE;
+use truemirror_cli::operate::OperateError;
+
+use super::deployment::{Contact, Deployment, Outcome};
+use super::statements::{self, Remedy, StatedLoss};
+use super::true_loss::{Duty, Snapshot, TrueLoss};
+use super::world::World;
+use crate::chance::chance;
+use crate::kafka::APPLICATIONS;
+
+/// The commands round their seconds.
+const ROUNDING: Duration = Duration::from_millis(100);
+
+/// The time in which each process reads a new record of the state topics.
+const SPREADING: Duration = Duration::from_secs(3);
+
+/// Judges the statements about one mirror.
+pub(super) struct Judge<'w> {
+    pub(super) world: &'w World,
+    pub(super) mirror: &'w RefCell<Deployment>,
+    pub(super) duty: Duty,
+    /// The step of the operator, for the objections.
+    pub(super) step: &'static str,
+}
+
+/// The truth at the beginning of a command.
+pub(super) struct Before {
+    records: Snapshot,
+    contact: Contact,
+    story_length: usize,
+}
+
+/// The commands that have said that a switch would work.
+pub(super) struct Readiness {
+    said_by: Vec<&'static str>,
+    story_length: usize,
+}
+
+impl Judge<'_> {
+    /// Runs `status` and both dry runs, and judges all that they say.
+    pub(super) async fn hear(&self) -> Readiness {
+        self.hear_before("switch --all").await
+    }
+
+    /// The same in front of a switch with these words.
+    pub(super) async fn hear_before(&self, switch: &str) -> Readiness {
+        let mut readiness = Readiness {
+            said_by: Vec::new(),
+            story_length: self.world.story.len(),
+        };
+        let contact = self.mirror.borrow().contact();
+
+        let remedies = Box::pin(self.hear_status(&mut readiness)).await;
+        Box::pin(self.hear_forecast()).await;
+        let dry_run = self.run(&format!("{switch} --dry-run")).await;
+        if statements::is_ready_in_dry_run(&dry_run) {
+            readiness.said_by.push("switch --dry-run");
+        }
+
+        let said_by = &readiness.said_by;
+        if !said_by.is_empty() && self.has_lasted(contact, Contact::None) {
+            self.object(&format!("{said_by:?} says ready without a source"));
+        }
+        Box::pin(self.try_remedies(remedies)).await;
+        readiness
+    }
+
+    /// Returns the remedies of the status.
+    async fn hear_status(&self, readiness: &mut Readiness) -> BTreeSet<Remedy> {
+        let before = self.before();
+        let status = self.status().await;
+        let from_process = statements::verdicts(&status);
+        let (command, verdicts) = match from_process {
+            Some(verdicts) => ("status", verdicts),
+            None => {
+                let reading = self.mirror.borrow().verdicts_without_process();
+                ("status without a process", reading.await)
+            }
+        };
+
+        if let Some(verdict) = self.own_verdict(&verdicts) {
+            let mut truth = self.loss_since(&before);
+            let topics = verdict["topics"].as_array().unwrap();
+            self.leave_out_stopped(&mut truth, |name| topics.iter().any(|topic| topic == name));
+            self.compare(command, statements::loss_in_status(verdict), &truth);
+
+            if statements::is_ready_in_status(&status, verdict) {
+                readiness.said_by.push("status");
+            }
+        }
+        statements::remedies_in_status(&verdicts)
+    }
+
+    async fn hear_forecast(&self) {
+        let before = self.before();
+        let dry_run = self.run("stop --all --dry-run --max-loss 0").await;
+        let forecast = statements::forecast_in_dry_run(&dry_run).unwrap_or_default();
+
+        let mut truth = self.loss_since(&before);
+        self.leave_out_stopped(&mut truth, |name| forecast.topics.contains_key(name));
+
+        let is_true = self.compare("stop --dry-run", forecast.total, &truth)
+            && forecast.topics.iter().all(|(topic, stated)| {
+                let original = topic.strip_prefix(self.duty.prefix).unwrap_or(topic);
+                let command = format!("stop --dry-run for {topic}");
+                self.compare(&command, *stated, &truth.of_topic(original))
+            });
+        if is_true && dry_run.is_done() && !truth.certain.is_empty() {
+            let lacking = lacking_in_words(&truth);
+            self.object(&format!("--max-loss 0 passes, and {lacking}"));
+        }
+    }
+
+    /// Tries each remedy as a dry run. A finding can be gone by the time of its remedy, so only a
+    /// remedy that is refused, printed again and refused again is false.
+    async fn try_remedies(&self, remedies: BTreeSet<Remedy>) {
+        let refused = self.refusals(remedies).await;
+        if refused.is_empty() {
+            return;
+        }
+
+        sleep(SPREADING).await;
+        let verdicts = statements::verdicts(&self.status().await).unwrap_or_default();
+        let mut repeated = statements::remedies_in_status(&verdicts);
+        repeated.retain(|remedy| refused.contains_key(remedy));
+        for (remedy, refusal) in self.refusals(repeated).await {
+            self.object(&format!("status advises {remedy:?}, and gets: {refusal}"));
+        }
+    }
+
+    async fn refusals(&self, remedies: BTreeSet<Remedy>) -> BTreeMap<Remedy, String> {
+        let mut refusals = BTreeMap::new();
+        for remedy in remedies {
+            let mirror = self.world.mirror_named(&remedy.mirror);
+            let running = mirror.borrow().command(&remedy.words("--dry-run"));
+            if let Some(refusal) = statements::refusal(&running.await) {
+                refusals.insert(remedy, refusal);
+            }
+        }
+        refusals
+    }
+
+    /// `switch` is the end of the first attempt after `readiness`. The applications must have been
+    /// at rest since then.
+    pub(super) fn judge_switch(&self, readiness: &Readiness, switch: &Outcome) {
+        let said_by = &readiness.said_by;
+        // The operator may have chosen a process that is down.
+        let has_reached_process = !matches!(switch.result, Err(OperateError::Unreachable { .. }));
+        if said_by.is_empty()
+            || switch.is_done()
+            || !has_reached_process
+            || self.world.is_disturbed_since(readiness.story_length)
+        {
+            return;
+        }
+        self.object(&format!(
+            "{said_by:?} says ready, and the switch fails: {switch:?}"
+        ));
+    }
+
+    /// `stop` is the end of a stop with [`statements::WAITING_STOP`] that has made its topics
+    /// writable.
+    pub(super) async fn judge_stop(&self, before: Before, stop: &Outcome) {
+        let report = statements::report_of_stop(stop);
+        let is_incomplete = matches!(stop.result, Ok(INCOMPLETE));
+        self.judge_writable();
+
+        let is_calm = !self.world.is_disturbed_since(before.story_length);
+        let has_answered = is_calm && self.has_lasted(before.contact, Contact::Full);
+        let was_dead = self.has_lasted(before.contact, Contact::None);
+        match report.source_answered {
+            Some(false) if has_answered => self.object("stop --wait calls a living source dead"),
+            Some(true) if was_dead => self.object("stop --wait says that a dead source answered"),
+            _ => {}
+        }
+
+        // The stop speaks of the copy as it has left it.
+        let after = self.snapshot();
+        let at_start = before.records.with_copy_of(&after);
+        let truth = self.loss_between(&at_start, &after);
+        self.compare("stop --wait", report.loss, &truth);
+
+        let mut left = truth.certain.iter();
+        let lacks_decided = left.any(|record| at_start.is_readable(record));
+        if !is_incomplete && lacks_decided && has_answered && !report.names_halted_copy {
+            let lacking = lacking_in_words(&truth);
+            self.object(&format!(
+                "stop --wait exits with 0 at a living source, and {lacking}"
+            ));
+        }
+
+        if is_incomplete {
+            if was_dead || truth.most_records() == 0 {
+                self.object("stop --wait exits as incomplete, and has copied all that it could");
+            }
+            self.expect_shortfall().await;
+        }
+    }
+
+    fn judge_writable(&self) {
+        let destination = self.mirror.borrow().destination.clone();
+        let state = destination.state();
+        let denied = state.topics.keys().find(|name| {
+            let original = name.strip_prefix(self.duty.prefix).unwrap_or_default();
+            original.starts_with('t')
+                && self.duty.has_topic(original)
+                && state.denies_write(name, APPLICATIONS)
+        });
+        if let Some(topic) = denied {
+            self.object(&format!("stop --wait has ended, and {topic} denies writes"));
+        }
+    }
+
+    async fn expect_shortfall(&self) {
+        let story_length = self.world.story.len();
+        sleep(SPREADING).await;
+
+        let verdicts = statements::verdicts(&self.run("status --json").await).unwrap_or_default();
+        if let Some(verdict) = self.own_verdict(&verdicts)
+            && !statements::has_finding(verdict, "shortfall")
+            && !self.world.is_disturbed_since(story_length)
+        {
+            self.object("status does not show the shortfall of an incomplete stop");
+        }
+    }
+
+    /// True if the true loss lies within the stated bounds.
+    fn compare(&self, command: &str, stated: StatedLoss, truth: &TrueLoss) -> bool {
+        let possible = truth.most_records();
+        let true_time = truth.least_time(&self.world.applications.borrow());
+
+        let objection = if let Some(most) = stated.most_records
+            && most < truth.certain.len()
+        {
+            format!("at most {most} records, and {}", lacking_in_words(truth))
+        } else if stated.least_records > possible {
+            let least = stated.least_records;
+            format!("at least {least} records, and the copy lacks at most {possible}")
+        } else if let Some(seconds) = stated.most_seconds
+            && self.has_true_timestamps()
+            && seconds + ROUNDING.as_secs_f64() < true_time.as_secs_f64()
+        {
+            format!("at most {seconds} s, and the copy lacks the records of {true_time:?}")
+        } else {
+            return true;
+        };
+
+        self.object(&format!("{command} says {objection}"));
+        false
+    }
+
+    /// The records of an old source have invented times, and a cluster in the middle of a chain
+    /// gets its records later than their times say.
+    fn has_true_timestamps(&self) -> bool {
+        let mirror = self.mirror.borrow();
+        mirror.fill_method.is_none() && self.world.clusters.len() == 2
+    }
+
+    /// A mirror without a pair cannot know that the clients of its stopped topics have returned to
+    /// its source. Until the operator starts them, it speaks only of the topics that it names.
+    fn leave_out_stopped(&self, truth: &mut TrueLoss, is_named: impl Fn(&str) -> bool) {
+        let mirror = self.mirror.borrow();
+        if mirror.has_stopped_topics && !mirror.settings().has_pair {
+            let certain = &mut truth.certain;
+            certain.retain(|record| is_named(&record.partition.topic));
+        }
+    }
+
+    /// Both sites of a pair give the verdicts on both mirrors.
+    async fn status(&self) -> Outcome {
+        let mirror = self.mirror.borrow().name.clone();
+        let mut mirrors = self.world.mirrors.iter();
+        let other = mirrors.find(|other| other.borrow().name != mirror).unwrap();
+
+        let has_pair = self.mirror.borrow().settings().has_pair;
+        let asks_other = has_pair && (!self.mirror.borrow().is_installed || chance(50));
+        let site = if asks_other { other } else { self.mirror };
+        let running = site.borrow().command("status --json");
+        running.await
+    }
+
+    fn own_verdict<'v>(&self, verdicts: &'v [Value]) -> Option<&'v Value> {
+        let name = &self.mirror.borrow().name;
+        verdicts.iter().find(|verdict| verdict["mirror"] == **name)
+    }
+
+    async fn run(&self, words: &str) -> Outcome {
+        let running = self.mirror.borrow().command(words);
+        running.await
+    }
+
+    pub(super) fn before(&self) -> Before {
+        Before {
+            records: self.snapshot(),
+            contact: self.mirror.borrow().contact(),
+            story_length: self.world.story.len(),
+        }
+    }
+
+    fn has_lasted(&self, first: Contact, contact: Contact) -> bool {
+        first == contact && self.mirror.borrow().contact() == contact
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        let mirror = self.mirror.borrow();
+        let applications = self.world.applications.borrow();
+        Snapshot::take(
+            &mirror.source,
+            &mirror.destination,
+            &self.duty,
+            &applications,
+        )
+    }
+
+    fn loss_since(&self, before: &Before) -> TrueLoss {
+        self.loss_between(&before.records, &self.snapshot())
+    }
+
+    fn loss_between(&self, before: &Snapshot, after: &Snapshot) -> TrueLoss {
+        TrueLoss::between(before, after, &self.duty, &self.world.applications.borrow())
+    }
+
+    fn object(&self, objection: &str) {
+        let mirror = &self.mirror.borrow().name;
+        let step = self.step;
+        self.world
+            .story
+            .object(format!("{step}, mirror {mirror}: {objection}"));
+    }
+}
+
+fn lacking_in_words(truth: &TrueLoss) -> String {
+    let first = &truth.certain[0];
+    format!(
+        "the copy lacks {}, such as offset {} of {}",
+        truth.certain.len(),
+        first.offset,
+        first.partition
+    )
+}

@@ -1,0 +1,203 @@
+//! Reads what the commands say: losses, readiness, the result of a stop, and remedies. Must not
+//! judge it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use truemirror_cli::exit::{DONE, INCOMPLETE};
+use truemirror_cli::operate::OperateError;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::deployment::Outcome;
+
+/// The flags of a stop whose result [`report_of_stop`] reads.
+pub(super) const WAITING_STOP: &str = "--all --yes --json";
+
+/// A loss as a command states it. The default is an unknown loss.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StatedLoss {
+    pub(super) least_records: usize,
+    pub(super) most_records: Option<usize>,
+    pub(super) most_seconds: Option<f64>,
+}
+
+/// The verdicts in the output of `status --json`; `None` if the command has failed.
+pub(super) fn verdicts(status: &Outcome) -> Option<Vec<Value>> {
+    let mut status: Value = serde_json::from_str(&status.output).ok()?;
+    serde_json::from_value(status["mirrors"].take()).ok()
+}
+
+pub(super) fn findings(verdict: &Value) -> &[Value] {
+    verdict["findings"].as_array().unwrap()
+}
+
+pub(super) fn has_finding(verdict: &Value, code: &str) -> bool {
+    let mut findings = findings(verdict).iter();
+    findings.any(|finding| finding["code"] == code)
+}
+
+/// The loss of a failover by one mirror of `status --json`.
+pub(super) fn loss_in_status(verdict: &Value) -> StatedLoss {
+    assert_eq!(verdict["lag"], verdict["loss"]["most_records"]);
+    loss_in_json(&verdict["loss"])
+}
+
+fn loss_in_json(loss: &Value) -> StatedLoss {
+    let count = |field: &str| loss[field].as_u64().map(|count| count.try_into().unwrap());
+    StatedLoss {
+        least_records: count("least_records").unwrap_or(0),
+        most_records: count("most_records"),
+        most_seconds: loss["most_seconds"].as_f64(),
+    }
+}
+
+/// True if `status --json` says that a switch by this mirror would work.
+pub(super) fn is_ready_in_status(status: &Outcome, verdict: &Value) -> bool {
+    let whole: Value = serde_json::from_str(&status.output).unwrap_or_default();
+    let stands_by =
+        verdict["source"]["active_topics"] == 0 && verdict["destination"]["active_topics"] != 0;
+    let is_idle = verdict["source"]["active_topics"] == 0 && verdict["is_local"] == false;
+    whole["ready"] == true && !stands_by && !is_idle
+}
+
+pub(super) fn is_ready_in_dry_run(switch: &Outcome) -> bool {
+    switch.is_done() && switch.output.contains("ready to switch")
+}
+
+/// The table of `stop --dry-run`.
+#[derive(Debug, Default)]
+pub(super) struct Forecast {
+    pub(super) topics: BTreeMap<String, StatedLoss>,
+    pub(super) total: StatedLoss,
+}
+
+/// `None` if the output has no table.
+pub(super) fn forecast_in_dry_run(stop: &Outcome) -> Option<Forecast> {
+    let (_, table) = stop.output.split_once("MISSING-RECORDS")?;
+
+    let mut forecast = Forecast::default();
+    for line in table.lines().skip(1) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [name, records @ .., seconds, _transactions] = &words[..] else {
+            panic!("the forecast has no total: {table}");
+        };
+        let loss = StatedLoss {
+            most_seconds: seconds.parse().ok(),
+            ..records_in_words(records)
+        };
+        if *name == "total" {
+            forecast.total = loss;
+            break;
+        }
+        forecast.topics.insert((*name).to_owned(), loss);
+    }
+    Some(forecast)
+}
+
+fn records_in_words(words: &[&str]) -> StatedLoss {
+    let count = |word: &str| word.parse().unwrap();
+    let (least_records, most_records) = match words {
+        ["unknown"] => (0, None),
+        ["at", "least", least] => (count(least), None),
+        ["at", "most", most] => (0, Some(count(most))),
+        [exact] => (count(exact), Some(count(exact))),
+        _ => panic!("the forecast has no number of records: {words:?}"),
+    };
+    StatedLoss {
+        least_records,
+        most_records,
+        most_seconds: None,
+    }
+}
+
+/// What a stop with [`WAITING_STOP`] says at its end.
+#[derive(Debug)]
+pub(super) struct StopReport {
+    pub(super) source_answered: Option<bool>,
+    pub(super) loss: StatedLoss,
+    /// The command has named a PAUSED or FAILED partition.
+    pub(super) names_halted_copy: bool,
+}
+
+pub(super) fn report_of_stop(stop: &Outcome) -> StopReport {
+    let result: Value = serde_json::from_str(&stop.output).unwrap();
+    let mut partitions = result["partitions"].as_array().unwrap().iter();
+    StopReport {
+        source_answered: result["source_answered"].as_bool(),
+        loss: loss_in_json(&result["loss"]),
+        names_halted_copy: partitions.any(|partition| partition["ending"] == "paused-or-failed"),
+    }
+}
+
+/// True if the topics of the stop are writable, with or without all records.
+pub(super) fn has_stopped(stop: &Outcome) -> bool {
+    matches!(stop.result, Ok(DONE | INCOMPLETE))
+}
+
+/// A command that a finding advises.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Remedy {
+    pub(super) verb: String,
+    pub(super) mirror: String,
+    pub(super) topics: String,
+}
+
+impl Remedy {
+    /// The command line without the mirror.
+    pub(super) fn words(&self, flag: &str) -> String {
+        format!("{} {flag} --topics {}", self.verb, self.topics)
+    }
+}
+
+/// The whole text of a finding. The reason of a partition can have a remedy too.
+pub(super) fn text_of(finding: &Value) -> String {
+    let field = |name: &str| finding[name].as_str().unwrap();
+    format!("{}; {}", field("text"), field("remedy"))
+}
+
+/// The commands in a text that start, resume or recover topics.
+pub(super) fn remedies_in(text: &str) -> BTreeSet<Remedy> {
+    let remedy = |command: &str| {
+        let words: Vec<&str> = command.split(' ').take(5).collect();
+        let [verb, "--mirror", mirror, "--topics", topics] = words[..] else {
+            return None;
+        };
+        ["start", "resume", "recover"]
+            .contains(&verb)
+            .then(|| Remedy {
+                verb: verb.to_owned(),
+                mirror: mirror.to_owned(),
+                topics: topics.trim_end_matches([',', ';', '.', ')']).to_owned(),
+            })
+    };
+    text.split("truemirror ").filter_map(remedy).collect()
+}
+
+pub(super) fn remedies_in_status(verdicts: &[Value]) -> BTreeSet<Remedy> {
+    let findings = verdicts.iter().flat_map(findings);
+    findings
+        .flat_map(|finding| remedies_in(&text_of(finding)))
+        .collect()
+}
+
+/// The words of a refusal. A command that has reached no process, or no coordinator, is not
+/// refused.
+pub(super) fn refusal(command: &Outcome) -> Option<String> {
+    let passes = |code: ErrorCode| code.is_of_coordinator() || code == ErrorCode::REQUEST_TIMED_OUT;
+    match &command.result {
+        Err(OperateError::Refused { code, .. }) if passes(*code) => None,
+        Err(error @ (OperateError::Refused { .. } | OperateError::NoTopic { .. })) => {
+            Some(error.to_string())
+        }
+        Err(_) => None,
+        Ok(_) => {
+            let mut refused = command
+                .output
+                .lines()
+                .filter(|line| line.contains("REFUSED"));
+            let lasting =
+                refused.find(|line| !line.contains("COORDINATOR") && !line.contains("TIMED_OUT"));
+            lasting.map(str::to_owned)
+        }
+    }
+}
