@@ -64,8 +64,8 @@ impl Overlap {
         Ok(self.offsets_behind(0))
     }
 
-    /// An upper bound between two turns, from the last offsets in front of `recorded_end`. One equal
-    /// record is not enough there: a log that has lost the marker of a transaction lacks its
+    /// An upper bound between two turns, from the last offsets in front of `recorded_end`. One
+    /// equal record is not enough there: a log that has lost the marker of a transaction lacks its
     /// records, also in front of equal ones.
     pub(super) async fn estimate_between_turns(
         &self,
