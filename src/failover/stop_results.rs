@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::additions::UNHEARD;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::stop_result::SourceTail;
@@ -291,17 +292,31 @@ impl ResultJob {
             counts = count_missing(context, &listing, &copies, &originals, COUNTING_TIMEOUT).await;
         }
 
+        // In a conflict, an earlier failover has ended the copy, so the records are later writes.
+        let plan = context
+            .states
+            .pairing(&context.mirror)
+            .map(|pairing| pairing.plan());
+        let is_in_conflict = |topic| {
+            let planned = plan.as_ref().and_then(|plan| plan.topics.get(topic));
+            planned.is_some_and(|planned| planned.direction == Direction::Conflict)
+        };
+
         let mut stopped = Stopped::new();
-        for name in partitions {
-            let missing = counts.get(&name).map_or(0, |count| count.records.least);
-            let copy_end = copies.get(&name).map_or(0, |copy| *copy.end());
+        for name in &partitions {
+            let missing = counts.get(name).map_or(0, |count| count.records.least);
+            let copy_end = copies.get(name).map_or(0, |copy| *copy.end());
             let partition = StoppedPartition {
-                source_end_offset: originals.get(&name).map(|source| source.high_watermark),
+                source_end_offset: originals.get(name).map(|source| source.high_watermark),
                 least_records: missing,
-                decided_records: missing,
+                decided_records: if is_in_conflict(&name.topic) {
+                    0
+                } else {
+                    missing
+                },
                 ..StoppedPartition::at(copy_end, Ending::Uncopied)
             };
-            stopped.insert(name, partition);
+            stopped.insert(name.clone(), partition);
         }
         stopped
     }

@@ -151,7 +151,7 @@ impl fmt::Display for Unknown {
             Self::OtherSource => "the source is not the one that was copied",
             Self::TopicsLeftOut => "the mirror does not copy all of its topics",
             Self::NoLeader => "no answer from the leader of a partition",
-            Self::NotCopied => "the mirror has not begun to copy a topic",
+            Self::NotCopied => "the mirror was not copying a topic",
             Self::NotCompared => "a copy may differ from its source",
             Self::Unreported => "no report from the process that had a partition",
             Self::TooManyPartitions => "too many partitions for one result",

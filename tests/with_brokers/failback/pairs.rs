@@ -104,7 +104,11 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
         "both clusters have taken over",
     )
     .await;
-    done(&mut forth, &fail_over("test")).await;
+    let repeated = done(&mut forth, &fail_over("test")).await;
+    assert!(
+        repeated.contains("left at the source: at least 3 records"),
+        "{repeated}"
+    );
     wait_status(&mut back, "[conflict]").await;
     assert_eq!(end_of(a, &topic).await, 13);
 
