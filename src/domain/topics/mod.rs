@@ -1,5 +1,6 @@
 //! The topics and configs that the destination must have. Must not change a cluster.
 
+pub mod applications;
 pub mod cleaning;
 pub mod configs;
 pub mod desired;
