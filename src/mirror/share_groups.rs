@@ -8,12 +8,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use tracing::{debug, info};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
-use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, share_group_topics};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_share_groups};
+use truemirror_kafka::consumer_groups::share_offsets::share_group_topics;
 
 use crate::timed_cluster::TimedCluster;
 
@@ -113,15 +112,7 @@ async fn topics_at(
     timeout: Duration,
 ) -> Result<Option<Vec<Arc<str>>>, GroupCallError> {
     let connection = cluster.broker(broker, Lane::Groups).await?;
-    let mut groups = Vec::new();
-    if knows_share_groups(&connection) {
-        let listed = list_groups(&connection, timeout).await?.into_iter();
-        let shares = listed.filter(|group| {
-            group_kind(&group.protocol_type, &group.group_type) == GroupKind::Share
-        });
-        groups.extend(shares.map(|group| group.group_id.as_str().into()));
-    }
-
+    let groups = list_share_groups(&connection, timeout).await?;
     if groups.is_empty() {
         return Ok(Some(Vec::new()));
     }

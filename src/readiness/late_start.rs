@@ -9,9 +9,8 @@ use tokio::time::timeout;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
-use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, read_groups};
+use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, read_groups_at};
 
 use crate::clusters::ClusterFacts;
 use crate::verdict::{Finding, Severity};
@@ -84,9 +83,9 @@ impl MirrorView<'_> {
         let mut reads = Vec::new();
         for broker in facts.listing.as_ref()?.brokers.keys() {
             reads.push(timeout(facts.time_limit, async move {
-                let connection = facts.cluster.broker(*broker, Lane::Groups).await.ok()?;
                 let request_timeout = facts.cluster.options().request_timeout;
-                read_groups(&connection, |group| filter.matches(group), request_timeout)
+                let is_selected = |group: &str| filter.matches(group);
+                read_groups_at(facts.cluster, *broker, is_selected, request_timeout)
                     .await
                     .ok()
             }));

@@ -14,6 +14,9 @@ use crate::api::fetch::{FetchRequest, FetchResponse};
 use crate::api::leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::api::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
 use crate::api::producers::{DescribeProducersRequest, DescribeProducersResponse};
+use crate::api::share_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
 use crate::api::{
     api_versions, broker_lifecycle, delete_records, groups, list_offsets, produce, producers,
     replicas, sasl, txn_markers,
@@ -362,19 +365,16 @@ impl Translation for admin::OffsetFetchRequest {
     }
 }
 
-impl Translation for admin::DescribeShareGroupOffsetsRequest {
+impl Translation for DescribeShareGroupOffsetsRequest {
     /// truemirror always asks for all topics of a group.
     fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
         None
     }
 
-    fn prepend_prefix(
-        response: &mut admin::DescribeShareGroupOffsetsResponse,
-        prefix: &TopicPrefix,
-    ) {
+    fn prepend_prefix(response: &mut DescribeShareGroupOffsetsResponse, prefix: &TopicPrefix) {
         let groups = response.groups.iter_mut();
         for topic in groups.flat_map(|group| &mut group.topics) {
-            topic.topic_name.0.rename_to_copy(prefix);
+            topic.topic_name.rename_to_copy(prefix);
         }
     }
 }
@@ -400,7 +400,7 @@ mod tests {
     use kafka_protocol::messages::*;
 
     use super::{PatternType, Request, TOPIC, TopicPrefix, text};
-    use crate::api::{fetch, leader_epoch, list_offsets, producers};
+    use crate::api::{fetch, leader_epoch, list_offsets, producers, share_offsets};
 
     const ORIGINAL: &str = "orders";
     const COPY: &str = "east.orders";
@@ -565,14 +565,13 @@ mod tests {
             let transaction = TransactionState::default().with_topics(vec![topic]);
             DescribeTransactionsResponse::default().with_transaction_states(vec![transaction])
         });
-        response_gets_copy::<DescribeShareGroupOffsetsRequest>(|name| {
-            use describe_share_group_offsets_response::{
-                DescribeShareGroupOffsetsResponseGroup as Group,
-                DescribeShareGroupOffsetsResponseTopic as Topic,
-            };
-            let topic = Topic::default().with_topic_name(text(name));
-            let group = Group::default().with_topics(vec![topic]);
-            DescribeShareGroupOffsetsResponse::default().with_groups(vec![group])
+        response_gets_copy::<share_offsets::DescribeShareGroupOffsetsRequest>(|name| {
+            let topic = with!(share_offsets::DescribedShareTopic, topic_name = name.into());
+            let group = with!(share_offsets::DescribedShareGroup, topics = vec![topic]);
+            with!(
+                share_offsets::DescribeShareGroupOffsetsResponse,
+                groups = vec![group]
+            )
         });
         response_gets_copy::<OffsetFetchRequest>(|name| {
             use offset_fetch_response::{

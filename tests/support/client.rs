@@ -20,31 +20,7 @@ pub async fn call<R: Request>(
     let exchange = async {
         let mut connection = TcpStream::connect(broker).await?;
         connection.set_nodelay(true)?;
-        // Room for the length, so that all goes in one packet.
-        let mut frame = BytesMut::zeroed(4);
-        RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(1)
-            .with_client_id(Some(StrBytes::from_static_str("harness")))
-            .encode(&mut frame, R::header_version(version))
-            .map_err(std::io::Error::other)?;
-        request
-            .encode(&mut frame, version)
-            .map_err(std::io::Error::other)?;
-        let length = frame.len() as i32 - 4;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        connection.write_all(&frame).await?;
-        let length = connection.read_i32().await?;
-        let mut answer = vec![0; length as usize];
-        connection.read_exact(&mut answer).await?;
-        let mut answer = Bytes::from(answer);
-        ResponseHeader::decode(
-            &mut answer,
-            <R::Response as HeaderVersion>::header_version(version),
-        )
-        .map_err(std::io::Error::other)?;
-        <R::Response as Decodable>::decode(&mut answer, version).map_err(std::io::Error::other)
+        exchange(&mut connection, version, request).await
     };
     match tokio::time::timeout(deadline, exchange).await {
         Ok(Ok(answer)) => Ok(answer),
@@ -54,4 +30,38 @@ pub async fn call<R: Request>(
             R::KEY
         )),
     }
+}
+
+/// Sends `request` over an open connection, and reads the answer. The caller sets a deadline.
+pub async fn exchange<R: Request>(
+    connection: &mut TcpStream,
+    version: i16,
+    request: &R,
+) -> std::io::Result<R::Response> {
+    // Room for the length, so that all goes in one packet.
+    let mut frame = BytesMut::zeroed(4);
+    RequestHeader::default()
+        .with_request_api_key(R::KEY)
+        .with_request_api_version(version)
+        .with_correlation_id(1)
+        .with_client_id(Some(StrBytes::from_static_str("harness")))
+        .encode(&mut frame, R::header_version(version))
+        .map_err(std::io::Error::other)?;
+    request
+        .encode(&mut frame, version)
+        .map_err(std::io::Error::other)?;
+    let length = frame.len() as i32 - 4;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    connection.write_all(&frame).await?;
+
+    let length = connection.read_i32().await?;
+    let mut answer = vec![0; length as usize];
+    connection.read_exact(&mut answer).await?;
+    let mut answer = Bytes::from(answer);
+    ResponseHeader::decode(
+        &mut answer,
+        <R::Response as HeaderVersion>::header_version(version),
+    )
+    .map_err(std::io::Error::other)?;
+    <R::Response as Decodable>::decode(&mut answer, version).map_err(std::io::Error::other)
 }

@@ -2,6 +2,7 @@
 //! implementation than the product's.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use kafka_protocol::messages::alter_share_group_offsets_request::{
@@ -11,16 +12,23 @@ use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShar
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use kafka_protocol::messages::share_acknowledge_request::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+};
+use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest,
-    GroupId, OffsetCommitRequest, OffsetFetchRequest, ShareGroupHeartbeatRequest, TopicName,
+    GroupId, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ShareAcknowledgeRequest,
+    ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::kafka::KafkaCluster;
-use super::{client, poll_until};
+use super::{HANG, client, poll_until};
 
 fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.into()))
@@ -234,4 +242,81 @@ pub async fn share_offset(cluster: &KafkaCluster, group: &str, topic: &str) -> R
     partition
         .map(|partition| partition.start_offset)
         .ok_or_else(|| format!("{answer:?}"))
+}
+
+/// Waits until a share group has this start offset in partition 0.
+pub async fn wait_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, wanted: i64) {
+    poll_until("the start offset arrives", async || {
+        let found = share_offset(cluster, group, topic).await;
+        (found == Ok(wanted))
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+}
+
+/// A member of a share group takes the available records of partition 0, accepts those in
+/// `accepted`, and releases the others. Returns the offset of the first record that it has got.
+pub async fn accept_jobs(
+    cluster: &KafkaCluster,
+    group: &str,
+    topic: &str,
+    accepted: Range<i64>,
+) -> i64 {
+    const ACCEPT: i8 = 1;
+    const CLOSE_SESSION: i32 = -1;
+    let member = Some(StrBytes::from_static_str("AAAAAAAAAAAAAAAAAAAAAg"));
+
+    let all_topics = MetadataRequest::default().with_topics(None);
+    let mut topics = cluster.admin(12, &all_topics).await.topics.into_iter();
+    let listed = topics.find(|listed| listed.name.as_ref().is_some_and(|name| **name == *topic));
+    let topic_id = listed.unwrap().topic_id;
+
+    // A share session ends with its connection.
+    let leader = cluster.internal_address(cluster.leader_of(topic, 0).await);
+    let mut connection = TcpStream::connect(leader).await.unwrap();
+
+    let fetched = FetchTopic::default()
+        .with_topic_id(topic_id)
+        .with_partitions(vec![FetchPartition::default()]);
+    let mut fetch = ShareFetchRequest::default()
+        .with_group_id(Some(group_id(group)))
+        .with_member_id(member.clone())
+        .with_max_wait_ms(500)
+        .with_min_bytes(1)
+        .with_max_records(1_000)
+        .with_batch_size(1_000)
+        .with_topics(vec![fetched]);
+    let first_offset = async {
+        loop {
+            let answer = client::exchange(&mut connection, 1, &fetch).await.unwrap();
+            assert_eq!(answer.error_code, 0, "{answer:?}");
+            let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+            let mut acquired = partitions.flat_map(|partition| &partition.acquired_records);
+            match acquired.next() {
+                Some(records) => return records.first_offset,
+                None => fetch.share_session_epoch += 1,
+            }
+        }
+    };
+    let first_offset = timeout(HANG, first_offset).await.unwrap();
+
+    let batch = AcknowledgementBatch::default()
+        .with_first_offset(accepted.start)
+        .with_last_offset(accepted.end - 1)
+        .with_acknowledge_types(vec![ACCEPT]);
+    let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
+    let acknowledged = AcknowledgeTopic::default()
+        .with_topic_id(topic_id)
+        .with_partitions(vec![partition]);
+    let request = ShareAcknowledgeRequest::default()
+        .with_group_id(Some(group_id(group)))
+        .with_member_id(member)
+        .with_share_session_epoch(CLOSE_SESSION)
+        .with_topics(vec![acknowledged]);
+    let answer = timeout(HANG, client::exchange(&mut connection, 1, &request)).await;
+    let answer = answer.unwrap().unwrap();
+    let code = answer.responses[0].partitions[0].error_code;
+    assert_eq!((answer.error_code, code), (0, 0), "{answer:?}");
+    first_offset
 }

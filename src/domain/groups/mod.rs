@@ -2,6 +2,7 @@
 //! not read or change them.
 
 pub mod own_commits;
+pub mod shares;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

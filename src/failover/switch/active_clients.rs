@@ -51,8 +51,9 @@ impl Switcher {
         let partitions = partitions.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
 
         let context = self.context();
-        let (losses, writes, producers, source_groups, destination_groups) = tokio::join!(
+        let (losses, repeats, writes, producers, source_groups, destination_groups) = tokio::join!(
             self.losses(topics),
+            self.share_group_warning(topics),
             self.growing_topics(&partitions.mirroring),
             self.active_producers(&partitions.mirroring),
             self.groups_with_members(&context.source, topics),
@@ -85,7 +86,8 @@ impl Switcher {
             ));
         }
 
-        lines.extend(losses.iter().map(|loss| format!("WARNING: {loss}")));
+        let warnings = losses.into_iter().chain(repeats);
+        lines.extend(warnings.map(|warning| format!("WARNING: {warning}")));
         Ok(lines)
     }
 

@@ -10,6 +10,7 @@ mod late_records;
 mod losses;
 mod partitions;
 mod run;
+mod share_groups;
 mod states;
 
 use std::time::Duration;

@@ -79,6 +79,8 @@ pub(super) struct SwitchRun<'s> {
     /// The records and commits that applications can miss. These become warnings if the switch
     /// reaches its stop. `None` until this process has looked for them.
     losses: Option<Vec<String>>,
+    /// The warning about share groups, as of the last copy of the commits.
+    share_group_warning: Option<String>,
 }
 
 impl<'s> SwitchRun<'s> {
@@ -88,6 +90,7 @@ impl<'s> SwitchRun<'s> {
             clock,
             switch,
             losses: None,
+            share_group_warning: None,
         }
     }
 
@@ -222,11 +225,13 @@ impl<'s> SwitchRun<'s> {
 
         // The comparison of the logs follows, and sees the markers of all transactions that have
         // ended by now.
-        let (transactions, commits, failed_jobs) = tokio::join!(
+        let (transactions, commits, share_group_warning, failed_jobs) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.copy_commits(topics),
+            Box::pin(switcher.share_group_warning(topics)),
             switcher.context().jobs.last_rounds()
         );
+        self.share_group_warning = share_group_warning;
 
         let jobs = check_failures(failed_jobs, losses);
         match jobs.and(transactions).and(commits) {
@@ -282,8 +287,9 @@ impl<'s> SwitchRun<'s> {
     /// Records the stop of all topics. From then on the switch cannot be given up. `compared_at` is
     /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
-        for loss in self.losses.take().unwrap_or_default() {
-            self.add_warning(loss);
+        let losses = self.losses.take().unwrap_or_default();
+        for warning in losses.into_iter().chain(self.share_group_warning.take()) {
+            self.add_warning(warning);
         }
         self.switch.spend(self.time_since_last_record());
         self.switch.reason = None;

@@ -2,6 +2,7 @@
 //! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
 pub mod contact;
+mod finished_ranges;
 pub mod hindrance;
 pub mod leaders;
 mod silent_brokers;
@@ -10,7 +11,7 @@ pub mod tools;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -27,6 +28,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
 
+use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
 pub use crate::cluster::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
 use crate::network::backoff::Backoff;
@@ -183,6 +185,7 @@ struct ClusterState {
     /// The topics that a background refresh asks for.
     interest: Mutex<Vec<Arc<str>>>,
     lower_epochs: Mutex<LowerEpochs>,
+    finished_ranges: Mutex<FinishedRanges>,
     refresh_requested: Notify,
     /// The broker that has responded when another one did not.
     preferred: Mutex<Option<BrokerId>>,
@@ -253,6 +256,7 @@ impl Cluster {
             leaders: watch::Sender::new(Arc::default()),
             interest: Mutex::default(),
             lower_epochs: Mutex::default(),
+            finished_ranges: Mutex::default(),
             refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
@@ -304,6 +308,13 @@ impl Cluster {
     /// The id that the cluster gave in its first response.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.inner.cluster_id.get().cloned()
+    }
+
+    /// All readers of share groups use the same ranges, so that a forecast and the copy of the
+    /// offsets agree.
+    pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
+        let ranges = self.inner.finished_ranges.lock();
+        ranges.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a
@@ -430,7 +441,7 @@ impl Cluster {
 }
 
 impl ClusterState {
-    fn interest(&self) -> std::sync::MutexGuard<'_, Vec<Arc<str>>> {
+    fn interest(&self) -> MutexGuard<'_, Vec<Arc<str>>> {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

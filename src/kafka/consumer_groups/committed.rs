@@ -8,6 +8,9 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::errors::is_retriable_leader_error;
 
+/// The most groups in one request. The response must fit into a frame.
+pub(super) const GROUPS_AT_ONCE: usize = 50;
+
 /// The offset that a group has committed for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {

@@ -6,3 +6,4 @@ pub mod configs;
 pub mod offsets;
 pub mod readers;
 pub mod share_offsets;
+pub mod share_progress;

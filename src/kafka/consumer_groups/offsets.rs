@@ -15,16 +15,19 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
+use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 pub use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
 use crate::consumer_groups::share_offsets::{
-    alter_share_offsets, fetch_share_offsets, knows_share_groups,
+    alter_share_offsets, as_commits, fetch_share_offsets, knows_share_groups,
 };
+use crate::consumer_groups::share_progress::read_share_progress;
 use crate::network::connect::ConnectError;
 use crate::network::connection::{Connection, RequestError};
 use crate::offsets::OffsetKind;
@@ -36,9 +39,6 @@ const GROUP: i8 = 0;
 /// The first version of FindCoordinator, and of OffsetFetch, that asks for several groups at once.
 const FIRST_BATCHED_FIND_COORDINATOR: i16 = 4;
 const FIRST_BATCHED_OFFSET_FETCH: i16 = 8;
-
-/// The most groups in one request. The response must fit into a frame.
-const GROUPS_AT_ONCE: usize = 50;
 
 /// Why a request about groups has no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -81,6 +81,24 @@ pub async fn list_groups(
     Ok(response.groups)
 }
 
+/// Lists the share groups that a broker coordinates.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn list_share_groups(
+    connection: &Connection,
+    timeout: Duration,
+) -> Result<Vec<Arc<str>>, GroupCallError> {
+    if !knows_share_groups(connection) {
+        return Ok(Vec::new());
+    }
+
+    let listed = list_groups(connection, timeout).await?.into_iter();
+    let shares = listed
+        .filter(|group| group_kind(&group.protocol_type, &group.group_type) == GroupKind::Share);
+    Ok(shares.map(|group| group.group_id.as_str().into()).collect())
+}
+
 /// True if a listed group has members. Brokers before 2.6 do not say it.
 pub fn has_members(group: &ListedGroup) -> bool {
     !matches!(group.group_state.as_str(), "" | "Empty" | "Dead")
@@ -113,11 +131,60 @@ pub struct BrokerGroups {
     pub open: Vec<Arc<str>>,
 }
 
-/// Asks a broker for its groups, and for the committed offsets of the selected ones.
+/// Asks a broker for its groups, and for the committed offsets of the selected ones. A share group
+/// has its start offsets.
 ///
 /// # Errors
 /// [`GroupCallError`].
 pub async fn read_groups(
+    connection: &Connection,
+    is_selected: impl Fn(&str) -> bool,
+    timeout: Duration,
+) -> Result<BrokerGroups, GroupCallError> {
+    let mut groups = read_consumer_groups(connection, is_selected, timeout).await?;
+    let shares = fetch_share_offsets(connection, &groups.shares, timeout).await?;
+    groups.offsets.extend(shares);
+    Ok(groups)
+}
+
+/// Like [`read_groups`], but a share group of a source has the offsets at which it can go on in a
+/// copy.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn read_groups_at(
+    cluster: &Cluster,
+    broker: BrokerId,
+    is_selected: impl Fn(&str) -> bool,
+    timeout: Duration,
+) -> Result<BrokerGroups, GroupCallError> {
+    let connection = cluster.broker(broker, Lane::Groups).await?;
+    let mut groups = read_consumer_groups(&connection, is_selected, timeout).await?;
+    let shares = read_share_offsets(cluster, &connection, &groups.shares, timeout).await?;
+    groups.offsets.extend(shares);
+    Ok(groups)
+}
+
+/// The offsets of share groups. A source gives the positions that are to be copied. A destination
+/// gives its start offsets, because only these are set there.
+#[truemirror_host::boxed]
+async fn read_share_offsets(
+    cluster: &Cluster,
+    coordinator: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    match cluster.side() {
+        Side::Source => {
+            let groups = read_share_progress(cluster, coordinator, groups, timeout).await?;
+            Ok(as_commits(groups, |progress| progress.position))
+        }
+        Side::Destination => fetch_share_offsets(coordinator, groups, timeout).await,
+    }
+}
+
+/// The selected groups of a broker. The share groups among them have no offsets yet.
+async fn read_consumer_groups(
     connection: &Connection,
     is_selected: impl Fn(&str) -> bool,
     timeout: Duration,
@@ -150,7 +217,7 @@ pub async fn read_groups(
     }
 
     groups.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
-    let rest = read_offsets(connection, &unstable, &groups.shares, timeout).await?;
+    let rest = read_offsets(connection, &unstable, &[], timeout).await?;
     groups.offsets.extend(rest);
     groups.open = unstable;
     Ok(groups)
@@ -172,14 +239,12 @@ pub async fn read_offsets(
     for names in consumers.chunks(GROUPS_AT_ONCE) {
         offsets.extend(fetch_offsets(connection, names, timeout).await?);
     }
-    for names in shares.chunks(GROUPS_AT_ONCE) {
-        offsets.extend(fetch_share_offsets(connection, names, timeout).await?);
-    }
+    offsets.extend(fetch_share_offsets(connection, shares, timeout).await?);
     Ok(offsets)
 }
 
-/// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups
-/// if the broker does not know them.
+/// Asks a broker for the committed offsets of groups that it coordinates. Share groups are read as
+/// by [`read_groups_at`], and left out if the broker does not know them.
 ///
 /// # Errors
 /// If the broker cannot be reached or does not answer.
@@ -191,11 +256,13 @@ pub async fn read_offsets_at(
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, GroupCallError> {
     let connection = cluster.broker(coordinator, Lane::Groups).await?;
-    let (mut shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
-    if !knows_share_groups(&connection) {
-        shares.clear();
+    let (shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
+
+    let mut offsets = read_offsets(&connection, &consumers, &[], timeout).await?;
+    if knows_share_groups(&connection) {
+        offsets.extend(read_share_offsets(cluster, &connection, &shares, timeout).await?);
     }
-    Ok(read_offsets(&connection, &consumers, &shares, timeout).await?)
+    Ok(offsets)
 }
 
 /// The start and the high watermark of each log.

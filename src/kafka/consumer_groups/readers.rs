@@ -21,12 +21,10 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::describe_groups;
 use crate::cluster::{Cluster, Lane};
+use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
 use crate::consumer_groups::share_offsets::knows_share_groups;
 use crate::network::connection::{Connection, RequestError};
-
-/// The most groups in one request. The response must fit into a frame.
-const GROUPS_AT_ONCE: usize = 50;
 
 /// For each topic that groups read, one of these groups.
 pub type Readers = BTreeMap<Arc<str>, Arc<str>>;

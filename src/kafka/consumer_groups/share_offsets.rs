@@ -1,24 +1,29 @@
-//! Reads the start offsets of share groups, and sets them for a group without members. Must not
-//! decide which offsets are set.
+//! Reads the start offsets and the lag of share groups, and sets start offsets for a group without
+//! members. Must not decide which offsets are set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::AlterShareGroupOffsetsRequest;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::{
-    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
-    describe_share_group_offsets_request as describe_request,
-    describe_share_group_offsets_response as describe_response,
-};
+use truemirror_domain::groups::shares::ShareState;
 use truemirror_domain::types::{TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
+use truemirror_wire::api::share_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribedShareTopic, RequestedShareGroup,
+};
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
+use crate::consumer_groups::committed::{
+    Committed, GROUPS_AT_ONCE, GroupOffsets, is_retriable_group_error,
+};
 use crate::network::connection::{Connection, RequestError};
+
+/// The state of a share group in each partition with a start offset, or the error of the broker.
+pub(super) type ShareStates = Result<BTreeMap<TopicPartition, ShareState>, ErrorCode>;
 
 /// True if the broker at the other end supports share groups, and both requests of this module.
 pub fn knows_share_groups(connection: &Connection) -> bool {
@@ -37,27 +42,59 @@ pub async fn fetch_share_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let response = connection
-        .call(&request_for_all_topics(groups), timeout)
-        .await?;
-    let groups = response.groups.into_iter().map(|group| {
-        let offsets = match ErrorCode(group.error_code) {
-            ErrorCode::NONE => start_offsets(group.topics),
-            ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
-            code => Err(code),
+    let groups = describe_shares(connection, groups, timeout).await?;
+    Ok(as_commits(groups, |state| state.start_offset))
+}
+
+/// Gives each partition of each share group the commit at `offset_of`.
+pub(super) fn as_commits<T>(
+    groups: BTreeMap<Arc<str>, Result<BTreeMap<TopicPartition, T>, ErrorCode>>,
+    offset_of: fn(T) -> i64,
+) -> Vec<(Arc<str>, GroupOffsets)> {
+    let as_commit = |(partition, value)| {
+        let commit = Committed {
+            offset: offset_of(value),
+            metadata: "".into(),
         };
-        (group.group_id.as_str().into(), offsets)
+        (partition, commit)
+    };
+
+    let groups = groups.into_iter().map(|(group, partitions)| {
+        let commits = partitions.map(|partitions| partitions.into_iter().map(as_commit).collect());
+        (group, commits)
     });
-    Ok(groups.collect())
+    groups.collect()
+}
+
+/// Asks the coordinator of these share groups for their states, in as many requests as necessary.
+pub(super) async fn describe_shares(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, ShareStates>, RequestError> {
+    let mut by_group = BTreeMap::new();
+    for groups in groups.chunks(GROUPS_AT_ONCE) {
+        let request = request_for_all_topics(groups);
+        for group in connection.call(&request, timeout).await?.groups {
+            let states = match group.error_code {
+                ErrorCode::NONE => states_in(group.topics),
+                ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
+                code => Err(code),
+            };
+            by_group.insert(group.group_id, states);
+        }
+    }
+    Ok(by_group)
 }
 
 fn request_for_all_topics(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
-    let requested = groups.iter().map(|group| {
-        describe_request::DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(text(group))
-            .with_topics(None)
+    let requested = groups.iter().map(|group| RequestedShareGroup {
+        group_id: Arc::clone(group),
+        topics: None,
     });
-    DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect())
+    DescribeShareGroupOffsetsRequest {
+        groups: requested.collect(),
+    }
 }
 
 /// The topics of these share groups, also without a start offset. `None` if their coordinator is
@@ -70,23 +107,21 @@ pub async fn share_group_topics(
     let request = request_for_all_topics(groups);
     let groups = connection.call(&request, timeout).await?.groups;
 
-    let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
+    let mut codes = groups.iter().map(|group| group.error_code);
     if codes.any(is_retriable_group_error) {
         return Ok(None);
     }
 
     let topics = groups.iter().flat_map(|group| &group.topics);
-    let names = topics.map(|topic| topic.topic_name.as_str().into());
+    let names = topics.map(|topic| Arc::clone(&topic.topic_name));
     Ok(Some(names.collect()))
 }
 
-fn start_offsets(
-    topics: Vec<describe_response::DescribeShareGroupOffsetsResponseTopic>,
-) -> GroupOffsets {
+fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
     // Each partition has its own share coordinator. An offset that is unknown for the moment must
     // not look like no offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let mut codes = partitions.map(|partition| ErrorCode(partition.error_code));
+    let mut codes = partitions.map(|partition| partition.error_code);
     let is_retriable = |code: &ErrorCode| {
         *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && is_retriable_group_error(*code)
     };
@@ -94,20 +129,21 @@ fn start_offsets(
         return Err(code);
     }
 
-    let mut offsets = BTreeMap::new();
+    let mut states = BTreeMap::new();
     for topic in topics {
-        let name: Arc<str> = topic.topic_name.as_str().into();
         for partition in topic.partitions {
-            if partition.error_code == 0 && partition.start_offset >= 0 {
-                let start = Committed {
-                    offset: partition.start_offset,
-                    metadata: "".into(),
+            if partition.error_code.is_none() && partition.start_offset >= 0 {
+                // A lag of -1 is unknown. A lower one means that the log has lost records.
+                let state = ShareState {
+                    start_offset: partition.start_offset,
+                    lag: (partition.lag >= 0).then_some(partition.lag),
                 };
-                offsets.insert(TopicPartition::of(&name, partition.partition_index), start);
+                let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
+                states.insert(name, state);
             }
         }
     }
-    Ok(offsets)
+    Ok(states)
 }
 
 /// Sets the start offsets of a share group without members, at its coordinator. Returns an error

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{
-    BrokerGroups, GroupCallError, coordinators, read_groups, read_offsets_at,
+    BrokerGroups, GroupCallError, coordinators, read_groups_at, read_offsets_at,
 };
 
 use super::offsets::DestinationGroup;
@@ -23,10 +23,9 @@ pub async fn read_all(
     timeout: Duration,
 ) -> Vec<(BrokerId, Result<BrokerGroups, GroupCallError>)> {
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
-    let requests = brokers.iter().map(async |broker| {
-        let connection = cluster.broker(*broker, Lane::Groups).await?;
-        read_groups(&connection, &is_selected, timeout).await
-    });
+    let requests = brokers
+        .iter()
+        .map(|broker| read_groups_at(cluster, *broker, &is_selected, timeout));
     let responses = join_all(requests).await;
     brokers.into_iter().zip(responses).collect()
 }

@@ -101,8 +101,6 @@ calls! {
     DescribeTransactionsRequest => DescribeTransactionsResponse;
     "ListTransactions" key 66, versions 0..=0, flexible from 0:
     ListTransactionsRequest => ListTransactionsResponse;
-    "DescribeShareGroupOffsets" key 90, versions 0..=0, flexible from 0:
-    DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
     "AlterShareGroupOffsets" key 91, versions 0..=0, flexible from 0:
     AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
 }

@@ -12,6 +12,7 @@ pub mod produce;
 pub mod producers;
 pub mod replicas;
 pub mod sasl;
+pub mod share_offsets;
 pub mod txn_markers;
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use super::produce::*;
 use super::producers::*;
 use super::replicas::*;
 use super::sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
+use super::share_offsets::*;
 use super::txn_markers::*;
 use crate::bounded::{Reader, Writer};
 use crate::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
@@ -39,7 +40,8 @@ macro_rules! for_every_message {
             BrokerRegistrationRequest BrokerRegistrationResponse BrokerHeartbeatRequest BrokerHeartbeatResponse
             UnregisterBrokerRequest UnregisterBrokerResponse AlterPartitionReassignmentsRequest
             AlterPartitionReassignmentsResponse ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse
-            ElectLeadersRequest ElectLeadersResponse)
+            ElectLeadersRequest ElectLeadersResponse DescribeShareGroupOffsetsRequest
+            DescribeShareGroupOffsetsResponse)
     };
     (@ $check:ident $theirs:tt: $($message:ident)+) => {
         $( for_every_message!(@@ $check $theirs $message); )+
@@ -114,9 +116,13 @@ where
     O: Message + std::fmt::Debug + PartialEq,
     T: Encodable + Decodable + std::fmt::Debug,
 {
-    // They do not have the newest heartbeats of brokers: `broker_lifecycle` has a test with their
-    // bytes.
-    let is_known = |version: &i16| !name.starts_with("BrokerHeartbeat") || *version < 2;
+    // They do not have the newest heartbeats of brokers, nor the lag of share groups.
+    // `broker_lifecycle` and `share_offsets` have tests with these bytes.
+    let is_known = |version: &i16| match name {
+        "BrokerHeartbeatRequest" | "BrokerHeartbeatResponse" => *version < 2,
+        "DescribeShareGroupOffsetsRequest" | "DescribeShareGroupOffsetsResponse" => *version < 1,
+        _ => true,
+    };
     for version in O::VERSIONS.filter(is_known) {
         for seed in 0..100 {
             let ours = O::sample(O::layout(version), &mut Seed(seed));
@@ -145,8 +151,8 @@ where
             let theirs = format!("{theirs:?}");
             let mut only_theirs = facts(&theirs);
             for fact in facts(&ours) {
-                // They do not have this field yet.
-                if fact == "cordoned_log_dirs: None" {
+                // They do not have these fields yet.
+                if fact == "cordoned_log_dirs: None" || fact == "lag: -1" {
                     continue;
                 }
                 let at = only_theirs.iter().position(|theirs| *theirs == fact);

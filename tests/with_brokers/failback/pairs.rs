@@ -15,7 +15,7 @@ async fn stop(daemon: &mut Daemon, mirror: &str, topic: &str) {
     wait_in(daemon, topic, 0, "STOPPED").await;
 }
 
-async fn wait_standing_by(daemon: &mut Daemon) {
+pub(crate) async fn wait_standing_by(daemon: &mut Daemon) {
     daemon
         .wait_until("the mirror stands by", |status| {
             let mirror = &status["mirrors"][0];
@@ -27,7 +27,7 @@ async fn wait_standing_by(daemon: &mut Daemon) {
 }
 
 /// Starts the mirror `test` from `a` to `b`, and its pair `test-back`.
-async fn start_pair(
+pub(crate) async fn start_pair(
     a: &KafkaCluster,
     b: &KafkaCluster,
     topics: &[&str],

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{
     commit, commit_as, committed, coordinator, member, offset, set_share_offset, share_group,
-    share_offset, wait_offset,
+    wait_offset, wait_share_offset,
 };
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned};
@@ -272,18 +272,9 @@ async fn share_groups_are_synced_by_their_own_calls() {
     commit(source, &consumers, &[(&topic, 0, 30)], "").await;
     let mut daemon = start(source, destination, &[&topic], "share-groups-g");
     wait_offset(destination, &consumers, &topic, 30).await;
-    let arrives = async |wanted: i64| {
-        poll_until("the start offset arrives", async || {
-            let found = share_offset(destination, &shares, &topic).await;
-            (found == Ok(wanted))
-                .then_some(())
-                .ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
-    };
-    arrives(5).await;
+    wait_share_offset(destination, &shares, &topic, 5).await;
     set_share_offset(source, &shares, &topic, 60).await;
-    arrives(60).await;
+    wait_share_offset(destination, &shares, &topic, 60).await;
     wait_rounds(&mut daemon, "groups", 2).await;
     assert_eq!(daemon.warnings(), Vec::<String>::new());
 }

@@ -15,6 +15,7 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::consumer_groups::offsets::{
     Committed, GroupCallError, GroupOffsets, Logs, has_members, list_groups, logs, read_groups,
+    read_groups_at,
 };
 use truemirror_kafka::consumer_groups::share_offsets::knows_share_groups;
 use truemirror_wire::error_code::ErrorCode;
@@ -199,9 +200,8 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
 
     let connected = pair.source;
     let requests = connected.metadata.brokers.keys().map(async |broker| {
-        let connection = connected.cluster.broker(*broker, Lane::Groups).await?;
         let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
-        read_groups(&connection, is_selected, connected.timeout).await
+        read_groups_at(&connected.cluster, *broker, is_selected, connected.timeout).await
     });
     let is_mirrored = |name: &TopicPartition| {
         let topic = topics.get(&name.topic);

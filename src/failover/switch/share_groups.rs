@@ -1,0 +1,121 @@
+//! Says how many finished records the share groups can get again after a switch. Must not refuse a
+//! switch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::names::abridged;
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_share_groups};
+use truemirror_kafka::consumer_groups::share_progress::{GroupProgress, read_share_progress};
+
+use super::context::Switcher;
+
+/// The most groups that the warning names.
+const NAMED_GROUPS: usize = 20;
+
+type ProgressByGroup = BTreeMap<Arc<str>, GroupProgress>;
+
+impl Switcher {
+    /// The warning for a switch of these sorted topics. `None` if no record comes again.
+    pub(super) async fn share_group_warning(&self, topics: &[Arc<str>]) -> Option<String> {
+        // Another warning names the groups that are not copied.
+        self.groups.as_ref()?;
+
+        match self.read_share_groups().await {
+            Ok(groups) => repeats_warning(&groups, topics),
+            Err(error) => Some(format!(
+                "truemirror cannot count the finished records that share groups get again at the \
+                 destination: {}",
+                chain(&error)
+            )),
+        }
+    }
+
+    async fn read_share_groups(&self) -> Result<ProgressByGroup, GroupCallError> {
+        let source = &self.context().source;
+        let timeout = self.context().request_timeout;
+
+        let brokers: Vec<_> = source.leaders().brokers.keys().copied().collect();
+        let requests = brokers.into_iter().map(|broker| async move {
+            let connection = source.broker(broker, Lane::Groups).await?;
+            let mut groups = list_share_groups(&connection, timeout).await?;
+            groups.retain(|group| self.group_filter.matches(group));
+            let progress = read_share_progress(source, &connection, &groups, timeout).await?;
+            Ok::<_, GroupCallError>(progress)
+        });
+        let by_broker = try_join_all(requests).await?;
+        Ok(by_broker.into_iter().flatten().collect())
+    }
+}
+
+/// The most records of these sorted topics that a group gets again. `None` if that is unknown.
+fn most_repeats(progress: &GroupProgress, topics: &[Arc<str>]) -> Option<i64> {
+    let mut sum = 0_i64;
+    for (partition, progress) in progress.as_ref().ok()? {
+        if topics.binary_search(&partition.topic).is_ok() {
+            sum = sum.saturating_add(progress.most_repeats?);
+        }
+    }
+    Some(sum)
+}
+
+fn repeats_warning(groups: &ProgressByGroup, topics: &[Arc<str>]) -> Option<String> {
+    let mut counts = Vec::new();
+    for (group, progress) in groups {
+        let group = in_prose(group);
+        match most_repeats(progress, topics) {
+            Some(0) => {}
+            Some(records) => counts.push(format!("up to {records} in group {group}")),
+            None => counts.push(format!("an unknown number in group {group}")),
+        }
+    }
+    if counts.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "share groups can get finished records again at the destination: {}. A group gets none \
+         again if the source reports a lag of 0 for it before the switch, which needs Kafka 4.2",
+        abridged(&counts, NAMED_GROUPS)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::groups::shares::ShareProgress;
+    use truemirror_domain::types::TopicPartition;
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    fn repeating(partitions: &[(&str, Option<i64>)]) -> GroupProgress {
+        let partitions = (0..).zip(partitions).map(|(index, (topic, repeats))| {
+            let progress = ShareProgress {
+                position: 0,
+                most_repeats: *repeats,
+                finished: None,
+            };
+            (TopicPartition::of(&Arc::from(*topic), index), progress)
+        });
+        Ok(partitions.collect())
+    }
+
+    #[test]
+    fn the_warning_counts_the_switched_topics_of_each_group() {
+        let topics = ["jobs".into()];
+        let done = repeating(&[("jobs", Some(0)), ("other", Some(9)), ("other", None)]);
+        let mut groups = ProgressByGroup::from([("done".into(), done)]);
+        assert_eq!(repeats_warning(&groups, &topics), None);
+
+        let busy = repeating(&[("jobs", Some(4)), ("jobs", Some(3))]);
+        groups.insert("busy".into(), busy);
+        groups.insert("moving".into(), Err(ErrorCode::NOT_COORDINATOR));
+        let warning = repeats_warning(&groups, &topics).unwrap();
+        let counts = ": up to 7 in group busy, an unknown number in group moving. ";
+        assert!(warning.contains(counts), "{warning}");
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads how far share groups have got: their states, the high watermarks, and their states again.
+//! Must not interpret them: `domain::groups::shares` does, and says why this order is safe.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::groups::shares::{ShareProgress, ShareReading};
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::cluster::{Cluster, Lane};
+use crate::consumer_groups::share_offsets::{ShareStates, describe_shares};
+use crate::network::connection::{Connection, RequestError};
+use crate::offsets::OffsetKind;
+use crate::offsets::log_ends::{EndsError, EndsResult, LogEnds};
+
+/// The progress of a share group in each of its partitions, or why it is unknown.
+pub type GroupProgress = Result<BTreeMap<TopicPartition, ShareProgress>, ErrorCode>;
+
+type HighWatermarks = BTreeMap<TopicPartition, EndsResult<1>>;
+
+/// Reads the progress of share groups of `cluster`. `coordinator` leads to the broker that
+/// coordinates them.
+///
+/// # Errors
+/// [`RequestError`] if the coordinator does not answer.
+#[truemirror_host::boxed]
+pub async fn read_share_progress(
+    cluster: &Cluster,
+    coordinator: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, GroupProgress>, RequestError> {
+    let before = describe_shares(coordinator, groups, timeout).await?;
+
+    let states = before.values().flatten();
+    let partitions: BTreeSet<_> = states.flat_map(BTreeMap::keys).cloned().collect();
+    let partitions = Vec::from_iter(partitions);
+    let ends = LogEnds::new(cluster, Lane::Groups, timeout, [OffsetKind::HighWatermark]);
+    let high_watermarks = ends.of_all(&partitions).await;
+
+    let after = describe_shares(coordinator, groups, timeout).await?;
+
+    cluster.finished_ranges().drop_old();
+    let mut by_group = BTreeMap::new();
+    for (group, after) in after {
+        let Some(before) = before.get(&group) else {
+            continue;
+        };
+        let readings = readings(before, &high_watermarks, after);
+        if readings.is_err() {
+            cluster.request_refresh();
+        }
+        let progress = readings.map(|readings| note_progress(cluster, &group, readings));
+        by_group.insert(group, progress);
+    }
+    Ok(by_group)
+}
+
+/// Joins the three responses about one group.
+fn readings(
+    before: &ShareStates,
+    high_watermarks: &HighWatermarks,
+    after: ShareStates,
+) -> Result<BTreeMap<TopicPartition, ShareReading>, ErrorCode> {
+    let before = before.as_ref().map_err(|code| *code)?;
+
+    let mut readings = BTreeMap::new();
+    for (partition, after) in after? {
+        let high_watermark = match high_watermarks.get(&partition) {
+            Some(Ok([end])) => Some(*end),
+            // The cluster need not know the leaders of a topic that is not mirrored.
+            Some(Err(EndsError::NoLeader(_))) | None => None,
+            // The group waits for a later reading, so that it does not fall to its start offset.
+            Some(Err(_)) => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
+        };
+        let reading = ShareReading {
+            before: before.get(&partition).copied(),
+            high_watermark,
+            after,
+        };
+        readings.insert(partition, reading);
+    }
+    Ok(readings)
+}
+
+/// Returns the progress of a group, and keeps its finished ranges for the next reading.
+fn note_progress(
+    cluster: &Cluster,
+    group: &Arc<str>,
+    readings: BTreeMap<TopicPartition, ShareReading>,
+) -> BTreeMap<TopicPartition, ShareProgress> {
+    let mut known = cluster.finished_ranges();
+
+    let mut by_partition = BTreeMap::new();
+    let mut ranges = BTreeMap::new();
+    for (partition, reading) in readings {
+        let progress = reading.progress(known.of(group, &partition));
+        ranges.extend(progress.finished.map(|range| (partition.clone(), range)));
+        by_partition.insert(partition, progress);
+    }
+
+    known.replace(group, ranges);
+    by_partition
+}
