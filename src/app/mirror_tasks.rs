@@ -118,6 +118,7 @@ impl MirrorBuilder<'_> {
         let read_only = Arc::new(ReadOnly::new(context.clone(), mirror.read_only));
         let mut jobs = vec![groups::run(
             context.clone(),
+            upstream.clone(),
             self.copied_groups(),
             mirror.groups.interval,
             last_round_requests,

@@ -7,13 +7,68 @@ use std::sync::Arc;
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::{Beginning, OldEnds};
-use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::state_topic::group_records::{
+    GroupRecords, all_commits, commits_key, own_commits,
+};
+use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{GroupValue, PartitionValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
-use truemirror_domain::types::TopicId;
+use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::ReadModel;
+
+/// The records that a source has about its mirrors from the destination. Topics have the prefix of
+/// the reading mirror.
+#[derive(Debug, Default)]
+pub struct OppositeRecords {
+    /// The copies that are neither stopped nor under repair.
+    pub copies: BTreeMap<Arc<str>, OppositeCopy>,
+    /// The partitions that are copied or paused, and have no known difference.
+    following: BTreeSet<TopicPartition>,
+    commits: GroupRecords,
+}
+
+/// A topic of the source whose original is at the destination.
+#[derive(Debug)]
+pub struct OppositeCopy {
+    /// The name at the source.
+    pub name: Arc<str>,
+    pub original_id: TopicId,
+    pub copy_id: TopicId,
+    late_start: Option<LateStart>,
+}
+
+impl OppositeRecords {
+    /// True if an opposite mirror has made this commit at the source.
+    pub fn has_commit(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        let own = own_commits(&self.commits, &name.topic, group);
+        own.is_some_and(|own| own.has(name.partition, offset))
+    }
+
+    /// True if this partition of the source has the records of its original, as far as the opposite
+    /// mirror knows.
+    pub fn follows_original(&self, name: &TopicPartition) -> bool {
+        self.copies.contains_key(&name.topic) && self.following.contains(name)
+    }
+}
+
+impl OppositeCopy {
+    /// The offset at which a late start has begun the copy; else 0.
+    pub fn first_offset(&self, partition: i32) -> i64 {
+        self.late_start.as_ref().map_or(0, |start| {
+            start.first_offset(partition, self.original_id, self.copy_id)
+        })
+    }
+}
+
+fn follows_original(partition: &PartitionValue) -> bool {
+    use PartitionState::{EpochFencing, Mirroring, Paused, Pausing};
+    let state = partition.shown_state();
+    matches!(state, Mirroring | EpochFencing | Pausing | Paused) && partition.divergence.is_none()
+}
 
 impl ReadModel {
     /// Lets the logs of `source` start where their copies start. This is the state topic of
@@ -86,7 +141,8 @@ impl ReadModel {
 
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies
     /// must not go back there.
-    fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
+    #[doc(hidden)]
+    pub fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
         if self.prefix.is_empty() {
             return Vec::new();
         }
@@ -99,6 +155,47 @@ impl ReadModel {
             .filter(|(_, mirror)| mirror.source_cluster_id == id)
             .map(|(name, _)| name)
             .collect()
+    }
+
+    /// The copies and commits of the [opposite mirrors](Self::opposite_mirrors).
+    #[doc(hidden)]
+    pub fn opposite_records(&self, destination: &Cluster) -> OppositeRecords {
+        let mut records = OppositeRecords::default();
+        for mirror in self.opposite_mirrors(destination) {
+            let mut late_starts = self.late_starts(&mirror);
+            let running = self.pick_topics(&mirror, |topic| {
+                let ids = BySide {
+                    source: topic.source_topic_id,
+                    destination: topic.destination_topic_id,
+                };
+                let runs = topic.desired != DesiredState::Stopped && topic.recreating.is_none();
+                runs.then_some(ids)
+            });
+            for (name, ids) in running {
+                let copy = OppositeCopy {
+                    original_id: ids.source,
+                    copy_id: ids.destination,
+                    late_start: late_starts.remove(&name),
+                    name,
+                };
+                records.copies.insert(self.prefix.copy(&copy.name), copy);
+            }
+
+            let following =
+                self.pick_partitions(&mirror, |value| follows_original(value).then_some(()));
+            for mut name in following.into_keys().map(|key| key.partition) {
+                name.topic = self.prefix.copy(&name.topic);
+                records.following.insert(name);
+            }
+
+            for (topic, group, own) in all_commits(&self.group_records(&mirror, |_| true)) {
+                let key = commits_key(&self.prefix.copy(topic), group);
+                records
+                    .commits
+                    .insert(key, GroupValue::Commits(own.clone()));
+            }
+        }
+        records
     }
 
     /// True if this topic of a source with a prefix has its original at `destination`. The name

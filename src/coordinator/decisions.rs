@@ -440,4 +440,16 @@ decisions! {
     fn inherit_commits(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
         draft.inherit_commits(mirror, &topic, &ends);
     }
+
+    /// See `Draft::keep_commits`.
+    #[doc(hidden)]
+    fn keep_commits(
+        draft,
+        mirror: &Arc<str>,
+        topic: Arc<str>,
+        ends: OffsetsByPartition,
+        positions: BTreeMap<Arc<str>, OffsetsByPartition>
+    ) -> () {
+        draft.keep_commits(mirror, &topic, &ends, &positions);
+    }
 }

@@ -59,7 +59,7 @@ impl Upstream {
 
     /// Waits until the model has the records that the state topic has now. False if that is not
     /// certain within `limit`.
-    pub(super) async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
+    pub async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
         let Some(SourceStateTopic { name, model }) = self.0.get() else {
             return false;
         };

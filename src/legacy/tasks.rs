@@ -211,6 +211,7 @@ pub async fn run_groups(
     let (_, switch_rounds) = SwitchRounds::channel();
     groups::run(
         context,
+        Upstream::default(),
         Some(filter.into()),
         interval,
         wanted,

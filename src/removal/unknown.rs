@@ -22,6 +22,13 @@ pub enum Unknown {
     #[error("the {side} answers {code} for the topic")]
     TopicError { side: Side, code: ErrorCode },
 
+    #[error("the {side} answers {code} for the commits of group {group}")]
+    GroupError {
+        side: Side,
+        group: Arc<str>,
+        code: ErrorCode,
+    },
+
     #[error("{partition} at the {side}: {reason}")]
     EndsFailed {
         side: Side,

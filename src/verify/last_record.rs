@@ -1,11 +1,8 @@
-//! Finds out whether the source still has the last record of a copy. Must not read more than the
+//! Finds out whether an original still has the last record of a copy. Must not read more than the
 //! end of the copy, nor act on the result.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::record_format::same;
 use truemirror_kafka::records::isolation::IsolationLevel::ReadUncommitted;
 use truemirror_kafka::records::log::Log;
@@ -16,31 +13,25 @@ use truemirror_wire::records::Record;
 /// The numbers of offsets at the end of a copy that are searched for a record, one after the other.
 const WINDOWS: [i64; 3] = [2, 100, 10_000];
 
-/// False if the source has lost the last record in `range` of the destination's log, or has another
-/// record at its offset. True also if retention or compaction has removed the record, or if the end
-/// of the copy has no record.
+/// False if the `original` has lost the last record in `range` of its `copy`, or has another record
+/// at its offset. True also if retention or compaction has removed the record, or if the end of the
+/// copy has no record.
 ///
 /// # Errors
 /// See [`ReadError`].
-pub async fn is_at_source(
-    source: &Cluster,
-    destination: &Cluster,
-    partition: &TopicPartition,
+pub async fn is_in_original(
+    original: &Log,
+    copy: &Log,
     range: Range<i64>,
-    timeout: Duration,
 ) -> Result<bool, ReadError> {
-    let reader = |cluster: &Cluster, range| {
-        // A stopped topic can have an open transaction of its clients.
-        let topic_id = cluster.leaders().topic_id(&partition.topic);
-        let log = Log::new(cluster, partition, topic_id).within(timeout);
-        log.read(range, ReadUncommitted).sparing()
-    };
+    // A stopped topic can have an open transaction of its clients.
+    let reader = |log: &Log, range| log.read(range, ReadUncommitted).sparing();
 
     for window in WINDOWS {
         let from = range.end.saturating_sub(window).max(range.start);
-        if let Some(record) = last_record(reader(destination, from..range.end)).await? {
+        if let Some(record) = last_record(reader(copy, from..range.end)).await? {
             let at = record.offset..record.offset.saturating_add(1);
-            return has_record(reader(source, at), &record).await;
+            return has_record(reader(original, at), &record).await;
         }
         if from == range.start {
             break;

@@ -1,7 +1,9 @@
 //! Decides which committed offsets and configs of source groups to copy to the destination. Must
 //! not read or change them.
 
+pub mod carried;
 pub mod own_commits;
+pub mod repairs;
 pub mod shares;
 
 use std::collections::BTreeSet;

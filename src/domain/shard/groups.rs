@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Draft, Shard};
+use crate::groups::repairs::record_before_deletion;
 use crate::state_topic::group_records::{
-    ANY_OFFSET, GroupKey, GroupRecords, GroupValue, OffsetsByPartition, inherited_topics,
-    keep_lower,
+    ANY_OFFSET, GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, commits_key,
+    inherited_topics, keep_lower,
 };
 use crate::state_topic::values::{StateKey, StateValue};
 
@@ -151,6 +152,31 @@ impl Draft<'_> {
         let topic = Arc::clone(topic);
         let value = GroupValue::Inherited(lowest);
         self.put_group(mirror, GroupKey::Inherited { topic }, Some(value));
+    }
+
+    /// Records where each group goes on, before its commits are deleted with the topic. Both
+    /// clusters have the same records below `ends`.
+    #[doc(hidden)]
+    pub fn keep_commits(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        ends: &OffsetsByPartition,
+        positions: &BTreeMap<Arc<str>, OffsetsByPartition>,
+    ) {
+        // A consumer that runs through the deletion brings its old position into the new topic.
+        self.inherit_commits(mirror, topic, ends);
+
+        for (group, goals) in positions {
+            let key = commits_key(topic, group);
+            let record = match self.get(&state_key(mirror, key.clone())) {
+                Some(StateValue::Group(GroupValue::Commits(earlier))) => {
+                    record_before_deletion(earlier, goals)
+                }
+                _ => record_before_deletion(&OwnCommits::default(), goals),
+            };
+            self.put_group(mirror, key, Some(GroupValue::Commits(record)));
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod groups;
 mod late_start;
 mod literals;
 mod memory;
+mod moved_groups;
 mod old_copies;
 mod ports;
 mod read_only;
@@ -251,6 +252,7 @@ async fn check_copy(
     if plan::wrong_source_row(pair).is_none() {
         let existing = plan::existing::plan(pair, &planned).await;
         existing_topics(&existing, report);
+        moved_groups::check(pair, &existing.restarts.moved_groups, report);
         transactions::check(pair, &survey::topics::to_be_copied(&planned), report).await;
         fill::check(pair, &planned, &existing.restarts.deleted, report).await;
     }

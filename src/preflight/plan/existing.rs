@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
 
+use super::moved_groups::MovedGroups;
 use super::rows::{Action, Row};
 use crate::survey::topics::{MirrorTopics, TopicPlan, count};
 use crate::survey::{self, Pair};
@@ -99,6 +100,8 @@ pub(crate) struct Restarts {
     pub(super) truncated: BTreeMap<Arc<str>, OffsetsByPartition>,
     /// Topics that `run` deletes, with their offsets.
     pub(crate) deleted: BTreeSet<Arc<str>>,
+    /// Includes the groups of a repair that waits at an obstacle.
+    pub(crate) moved_groups: MovedGroups,
 }
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition
@@ -205,7 +208,8 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 rows.push(row(Action::Refused, message))
             }
             Ok(Preview::Removes(removal)) => {
-                rows.extend(removal_rows(pair, name, &removal, &mut restarts))
+                rows.extend(removal_rows(pair, name, &removal, &mut restarts));
+                restarts.moved_groups.add(pair, &subject, &removal).await;
             }
             Err(unknown) => rows.push(row(Action::Unknown, unknown.to_string())),
         }

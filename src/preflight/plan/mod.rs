@@ -7,6 +7,7 @@ mod acls;
 pub(super) mod existing;
 mod fill;
 mod groups;
+pub(super) mod moved_groups;
 mod quotas;
 mod read_only;
 mod rows;

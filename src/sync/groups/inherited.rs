@@ -1,5 +1,6 @@
-//! Takes over the commits that the destination has from before a copy: after a truncation, and on
-//! the way back. Moves a group back if it has read records that the log does not have any more.
+//! Takes over the commits that the destination has from before a copy: after a repair, and on the
+//! way back. Moves a group back if it has read records that the log does not have any more, and
+//! gives it back the commits that Kafka has deleted with a recreated topic.
 //! Must not read the source, nor apply the filter of groups: every group of the destination would
 //! skip records.
 
@@ -10,6 +11,7 @@ use futures::{StreamExt, stream};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::groups::GroupKind;
+use truemirror_domain::groups::repairs::{lost_offset, step_towards};
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, all_commits, commits_key,
     inherited_topics, own_commits,
@@ -19,12 +21,12 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::{in_prose, quoted};
 use truemirror_kafka::consumer_groups::offsets::{
-    Committed, GroupCallError, commit_at, is_retriable_group_error, refuses_for_members,
+    Committed, GroupCallError, Logs, commit_at, is_retriable_group_error, logs, refuses_for_members,
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use super::offsets::{COMMITS_AT_ONCE, Offsets, by_topic};
-use super::read::read_all;
+use super::offsets::{COMMITS_AT_ONCE, Offsets, OffsetsByGroup, by_topic};
+use super::read::{read_all, read_destination};
 use super::records::{Change, RoundRecords};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
@@ -48,9 +50,88 @@ struct Rewind {
     topic: Arc<str>,
     group: Arc<str>,
     record: OwnCommits,
+    /// The commits of this round.
+    commits: Offsets,
+    progress: Progress,
 }
 
-/// True while truemirror truncates the topic. Its groups can still read the records that are to be
+/// How far the commits of a round bring a group. A topic has the last variant among its partitions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Complete,
+    /// The group has a safe commit at the end of a copy that has not reached its limit yet.
+    AwaitsCopy,
+    /// The group may lack a commit, because a log is unknown.
+    Unknown,
+}
+
+impl Rewind {
+    /// The partitions in which the group has lost its commit with the topic.
+    fn lost_partitions(&self, offsets: &Offsets) -> Vec<TopicPartition> {
+        let partitions = self.record.limits.keys();
+        let names = partitions.map(|partition| TopicPartition::of(&self.topic, *partition));
+        let is_lost = |name: &TopicPartition| {
+            let current = offsets.get(name).map(|commit| commit.offset);
+            lost_offset(&self.record, name.partition, current).is_some()
+        };
+        names.filter(is_lost).collect()
+    }
+
+    /// Chooses the commits that move the group to its limits, and adds them to its record.
+    fn choose_commits(&mut self, group: &Group, logs: &Logs, desired: DesiredState) {
+        for (partition, limit) in self.record.limits.clone() {
+            let name = TopicPartition::of(&self.topic, partition);
+            let current = group.offsets.get(&name).map(|commit| commit.offset);
+
+            let offset = match (lost_offset(&self.record, partition, current), current) {
+                (Some(goal), _) => self.restore(&name, goal, current, logs, desired),
+                (None, Some(current)) if current > limit || group.kind == GroupKind::Share => {
+                    Some(current.min(limit))
+                }
+                (None, _) => None,
+            };
+            if let Some(offset) = offset {
+                let metadata = "".into();
+                self.commits.insert(name, Committed { offset, metadata });
+            }
+        }
+    }
+
+    /// The next commit on the way to the `goal` that the group has lost, if it needs one.
+    fn restore(
+        &mut self,
+        name: &TopicPartition,
+        goal: i64,
+        current: Option<i64>,
+        logs: &Logs,
+        desired: DesiredState,
+    ) -> Option<i64> {
+        let Some(log) = logs.get(name) else {
+            self.progress = Progress::Unknown;
+            return None;
+        };
+
+        // Clients can have appended to a stopped topic, so its end says nothing about the copy.
+        let is_stopped = desired == DesiredState::Stopped;
+        let mut safe = log.clone();
+        if is_stopped {
+            safe = *log.start()..=current.unwrap_or(0);
+        }
+
+        let offset = step_towards(goal, &mut self.record, name.partition, current, &safe);
+        if offset < goal && !is_stopped {
+            self.progress = self.progress.max(Progress::AwaitsCopy);
+        }
+        (Some(offset) != current).then_some(offset)
+    }
+
+    fn change(&self) -> Change {
+        let value = GroupValue::Commits(self.record.clone());
+        (commits_key(&self.topic, &self.group), Some(value))
+    }
+}
+
+/// True while truemirror repairs the topic. Its groups can still read the records that are to be
 /// removed.
 fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let record = context.states.model().topic(&context.mirror, topic);
@@ -97,12 +178,35 @@ pub(super) async fn take_over(
     let inherited = inherit(&records.all, &topics, &groups);
     records.write(inherited).await?;
 
-    let moved = move_back(context, &records.all, &groups, stats).await;
-    records.write(moved).await?;
+    move_back(context, records, groups, stats).await?;
     Ok(true)
 }
 
-/// The groups that must go back, except in topics whose truncation is not over.
+/// Ends the limits of the groups that only wait for a copy to grow, if they have commits
+/// `at_source`. The copy of these commits moves them on.
+pub(super) async fn leave_to_copy(
+    records: &mut RoundRecords,
+    at_source: &OffsetsByGroup,
+) -> Result<(), Unavailable> {
+    let mut changes = Vec::new();
+    for key in &records.awaiting_copy {
+        if let GroupKey::Commits { topic, group } = key
+            && let Some(offsets) = at_source.get(group)
+            && let Some(record) = own_commits(&records.all, topic, group)
+        {
+            // The copy commits nothing in a topic with limits, so one copied partition ends them
+            // all. The other partitions keep their safe commits.
+            if offsets.keys().any(|name| name.topic == *topic) {
+                let mut record = record.clone();
+                record.limits.clear();
+                changes.push((key.clone(), Some(GroupValue::Commits(record))));
+            }
+        }
+    }
+    records.write(changes).await
+}
+
+/// The groups that must go back, except in topics whose repair is not over.
 fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
     all_commits(records)
         .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_cut(context, topic))
@@ -110,6 +214,8 @@ fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
             topic: Arc::clone(topic),
             group: Arc::clone(group),
             record: own.clone(),
+            commits: Offsets::new(),
+            progress: Progress::Complete,
         })
         .collect()
 }
@@ -197,60 +303,117 @@ fn inherit(
     changes
 }
 
-/// The commits that move a group back to its limits in a topic.
-fn rewinding_commits(group: &Group, topic: &Arc<str>, limits: &OffsetsByPartition) -> Offsets {
-    let commits = limits.iter().filter_map(|(partition, limit)| {
-        let name = TopicPartition::new(topic, *partition);
-        let current = group.offsets.get(&name)?.offset;
-        let commit = Committed {
-            offset: current.min(*limit),
-            metadata: "".into(),
-        };
-        (current > *limit || group.kind == GroupKind::Share).then_some((name, commit))
+/// Adds the groups that have lost commits and are not listed. Kafka forgets a group with its last
+/// commit.
+async fn find_forgotten(
+    context: &MirrorContext,
+    due: &[Rewind],
+    groups: &mut Groups,
+    stats: &mut RoundStats,
+) {
+    let forgotten = due.iter().filter(|rewind| {
+        !groups.by_name.contains_key(&rewind.group)
+            && !rewind.lost_partitions(&Offsets::new()).is_empty()
     });
-    commits.collect()
+    let names: BTreeSet<_> = forgotten.map(|rewind| Arc::clone(&rewind.group)).collect();
+    let names = Vec::from_iter(names);
+
+    let found = read_destination(context, &names, &BTreeSet::new(), stats).await;
+    groups.is_complete &= found.len() == names.len();
+    for (name, found) in found {
+        let group = Group {
+            coordinator: found.coordinator,
+            kind: GroupKind::Consumer,
+            offsets: found.offsets,
+        };
+        groups.by_name.insert(name, group);
+    }
 }
 
-/// Moves the groups back that have limits. Returns the records of the groups that need not go back
-/// any more.
-async fn move_back(
+/// Chooses the commits of the groups that have limits.
+async fn plan_rewinds(
     context: &MirrorContext,
     records: &GroupRecords,
-    groups: &Groups,
+    groups: &mut Groups,
     stats: &mut RoundStats,
-) -> Vec<Change> {
+) -> Vec<Rewind> {
     let mut due = rewinds(context, records);
+    find_forgotten(context, &due, groups, stats).await;
     // A group that is missing from an incomplete listing may still exist, and keeps its limits.
     due.retain(|rewind| groups.is_complete || groups.by_name.contains_key(&rewind.group));
 
+    let mut lost = BTreeSet::new();
+    for rewind in &due {
+        if let Some(group) = groups.by_name.get(&rewind.group) {
+            lost.extend(rewind.lost_partitions(&group.offsets));
+        }
+    }
+    let (logs, _) = logs(&context.destination, lost.clone(), context.request_timeout).await;
+    if let Some(name) = lost.iter().find(|name| !logs.contains_key(*name)) {
+        context.destination.request_refresh();
+        stats.note_retriable(format!("the destination gives no end of {name}"));
+    }
+
+    // The states are read after the logs, so a topic that is not stopped had only copied records.
+    let model = context.states.model();
+    for rewind in &mut due {
+        if let Some(group) = groups.by_name.get(&rewind.group) {
+            let record = model.topic(&context.mirror, &rewind.topic);
+            let desired = record.map_or(DesiredState::Stopped, |record| record.desired);
+            rewind.choose_commits(group, &logs, desired);
+        }
+    }
+    due
+}
+
+/// Moves the groups that have limits, and removes the limits that they have reached.
+async fn move_back(
+    context: &MirrorContext,
+    records: &mut RoundRecords,
+    mut groups: Groups,
+    stats: &mut RoundStats,
+) -> Result<(), Unavailable> {
+    let due = plan_rewinds(context, &records.all, &mut groups, stats).await;
+    let mut intended: Vec<Change> = due.iter().map(Rewind::change).collect();
+    intended.retain(|(key, value)| records.all.get(key) != value.as_ref());
+    records.write(intended).await?;
+
+    let groups = &groups;
     let sent = stream::iter(due).map(|rewind| async move {
         let Some(group) = groups.by_name.get(&rewind.group) else {
-            return (rewind, Offsets::new(), Ok(Vec::new()));
+            return (rewind, Ok(Vec::new()));
         };
-        let commits = rewinding_commits(group, &rewind.topic, &rewind.record.limits);
-        let limit = context.request_timeout;
         let responses = commit_at(
             &context.destination,
             group.coordinator,
             &rewind.group,
             group.kind,
-            &commits,
-            limit,
+            &rewind.commits,
+            context.request_timeout,
         )
         .await;
-        (rewind, commits, responses)
+        (rewind, responses)
     });
     let outcomes: Vec<_> = sent.buffered(COMMITS_AT_ONCE).collect().await;
 
     let mut changes = Vec::new();
-    for (mut rewind, commits, responses) in outcomes {
-        if is_settled(context, &rewind.group, &commits, responses, stats) {
-            rewind.record.limits.clear();
-            let key = commits_key(&rewind.topic, &rewind.group);
-            changes.push((key, Some(GroupValue::Commits(rewind.record))));
+    for (mut rewind, responses) in outcomes {
+        if !is_settled(context, &rewind.group, &rewind.commits, responses, stats) {
+            continue;
+        }
+        match rewind.progress {
+            Progress::Complete => {
+                rewind.record.limits.clear();
+                changes.push(rewind.change());
+            }
+            Progress::AwaitsCopy => {
+                let key = commits_key(&rewind.topic, &rewind.group);
+                records.awaiting_copy.push(key);
+            }
+            Progress::Unknown => {}
         }
     }
-    changes
+    records.write(changes).await
 }
 
 /// Reports the responses to the commits of a group. False if the next round must commit again.
@@ -281,8 +444,7 @@ fn is_settled(
             stats.committed += 1;
             info!(
                 %mirror, group, %topic, partition, offset,
-                "group moved back to the end of the common records: it reads the records of the \
-                 source from there"
+                "group moved into the records that both clusters have: it reads on from there"
             );
             continue;
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_coordinator::Unavailable;
 use truemirror_domain::groups::goes_to_start;
 use truemirror_domain::state_topic::group_records::{GroupRecords, all_commits};
 use truemirror_domain::types::TopicPartition;
@@ -12,6 +13,7 @@ use truemirror_kafka::consumer_groups::committed::Committed;
 use truemirror_kafka::consumer_groups::offsets::logs;
 
 use super::commit::commit;
+use super::inherited::take_over;
 use super::offsets::{Copies, Offsets, OffsetsByGroup, OurOffsets};
 use super::read::read_destination;
 use super::records::RoundRecords;
@@ -54,9 +56,14 @@ pub(super) async fn repair(
     shares: &BTreeSet<Arc<str>>,
     are_copied: bool,
 ) -> Result<(), RoundError> {
-    let records = RoundRecords::read(context)
+    let passing = |error: Unavailable| RoundError::Passing(error.to_string());
+    let mut records = RoundRecords::read(context).await.map_err(passing)?;
+    // A silent source has ended the last round before its groups got the commits of a repair. The
+    // periodic rounds report and retry a commit that fails here.
+    take_over(context, &mut records, &mut RoundStats::default())
         .await
-        .map_err(|error| RoundError::Passing(error.to_string()))?;
+        .map_err(passing)?;
+
     let mut partitions = partitions_by_group(&records.all, copies, shares);
 
     let names: BTreeSet<TopicPartition> = partitions.values().flatten().copied().cloned().collect();

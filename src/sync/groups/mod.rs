@@ -8,6 +8,7 @@
 //! group. A group with members refuses such a commit. The state topic says which commits there are
 //! truemirror's (`domain/groups/own_commits.rs`).
 
+mod carry;
 mod commit;
 pub mod configs;
 mod deleted;
@@ -33,7 +34,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 use truemirror_config::NameFilter;
-use truemirror_coordinator::Unavailable;
+use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::failover::forecast::repeated;
 use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
 use truemirror_domain::state_topic::group_records::{
@@ -41,12 +42,11 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::cluster::{Lane, Topics};
-use truemirror_kafka::consumer_groups::offsets::{
-    GroupCallError, Logs, has_members, list_groups, logs,
-};
+use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 
+use self::carry::Carrier;
 use self::commit::commit;
 use self::deleted::SeenCommits;
 use self::idle::IdleGroups;
@@ -77,6 +77,7 @@ const LAST_ROUND_TRIES: u32 = 4;
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
+    upstream: Upstream,
     filter: Option<NameFilter>,
     interval: Duration,
     mut last_rounds: mpsc::Receiver<LastRoundRequest>,
@@ -90,6 +91,7 @@ pub async fn run(
         same_logs: SameLogs::default(),
         seen: SeenCommits::default(),
         idle: IdleGroups::default(),
+        carrier: Carrier::new(upstream),
         inherited: BTreeMap::new(),
         started_at: Instant::now(),
         swept_at: Instant::now(),
@@ -166,6 +168,7 @@ struct OffsetCopy {
     same_logs: SameLogs,
     seen: SeenCommits,
     idle: IdleGroups,
+    carrier: Carrier,
     /// The topics with inherited commits, as this job saw them last.
     inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     started_at: Instant,
@@ -382,6 +385,7 @@ impl OffsetCopy {
         }
 
         let mut at_source = self.read_source(&copies, stats).await;
+        inherited::leave_to_copy(&mut records, &at_source).await?;
         self.follow_deletions(&copies, &at_source, &records, stats)
             .await;
 
@@ -423,6 +427,10 @@ impl OffsetCopy {
         if is_periodic && stats.failed == 0 {
             self.context.jobs.show_repeats(Some(stats.repeats));
         }
+
+        self.carrier
+            .carry(&self.context, scope, &self.shares, &mut records, stats)
+            .await?;
         Ok(true)
     }
 
@@ -505,7 +513,8 @@ impl OffsetCopy {
         if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
             self.swept_at = Instant::now();
             let brokers = self.context.destination.leaders();
-            let listed = self.list_destination(brokers.brokers.keys().copied()).await;
+            let listed =
+                read::list_destination(&self.context, brokers.brokers.keys().copied()).await;
             existing = listed.into_iter().collect::<Result<Vec<_>, _>>().ok();
         }
 
@@ -530,26 +539,6 @@ impl OffsetCopy {
         records.write(removals.collect()).await
     }
 
-    /// For each of these brokers of the destination: its groups, and whether they have members.
-    async fn list_destination(
-        &self,
-        brokers: impl Iterator<Item = BrokerId>,
-    ) -> Vec<Result<BTreeMap<Arc<str>, bool>, GroupCallError>> {
-        let requests = brokers.map(|broker| async move {
-            let connection = self
-                .context
-                .destination
-                .broker(broker, Lane::Groups)
-                .await?;
-            let listed = list_groups(&connection, self.context.request_timeout).await?;
-            let groups = listed.iter();
-            Ok(groups
-                .map(|group| (group.group_id.as_str().into(), has_members(group)))
-                .collect())
-        });
-        join_all(requests).await
-    }
-
     /// The offsets that the source's groups have committed for these partitions.
     async fn read_source(&mut self, copies: &Copies, stats: &mut RoundStats) -> OffsetsByGroup {
         let is_selected = |group: &str| {
@@ -557,12 +546,13 @@ impl OffsetCopy {
                 .as_ref()
                 .is_some_and(|filter| filter.matches(group))
         };
-        let responses = read_all(
+        let mut responses = read_all(
             &self.context.source,
             is_selected,
             self.context.request_timeout,
         )
         .await;
+        self.carrier.sort_out(&self.context, &mut responses).await;
 
         self.shares.clear();
         let copied: HashSet<_> = copies.keys().collect();
@@ -739,7 +729,7 @@ impl OffsetCopy {
         let brokers: BTreeSet<BrokerId> = brokers
             .map(|at_destination| at_destination.coordinator)
             .collect();
-        let listed = self.list_destination(brokers.into_iter()).await;
+        let listed = read::list_destination(&self.context, brokers.into_iter()).await;
 
         for (group, has_members) in listed.into_iter().flatten().flatten() {
             if has_members && let Some(offsets) = commits.remove(&group) {

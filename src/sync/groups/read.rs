@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use truemirror_domain::types::BrokerId;
-use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{
-    BrokerGroups, GroupCallError, coordinators, read_groups_at, read_offsets_at,
+    BrokerGroups, GroupCallError, coordinators, has_members, list_groups, read_groups_at,
+    read_offsets_at,
 };
 
 use super::offsets::DestinationGroup;
@@ -28,6 +29,22 @@ pub async fn read_all(
         .map(|broker| read_groups_at(cluster, *broker, &is_selected, timeout));
     let responses = join_all(requests).await;
     brokers.into_iter().zip(responses).collect()
+}
+
+/// For each of these brokers of the destination: its groups, and whether they have members.
+pub(super) async fn list_destination(
+    context: &MirrorContext,
+    brokers: impl Iterator<Item = BrokerId>,
+) -> Vec<Result<BTreeMap<Arc<str>, bool>, GroupCallError>> {
+    let requests = brokers.map(|broker| async move {
+        let connection = context.destination.broker(broker, Lane::Groups).await?;
+        let listed = list_groups(&connection, context.request_timeout).await?;
+        let groups = listed.iter();
+        Ok(groups
+            .map(|group| (group.group_id.as_str().into(), has_members(group)))
+            .collect())
+    });
+    join_all(requests).await
 }
 
 /// Committed offsets of these groups at the destination. A group whose coordinator does not respond

@@ -19,12 +19,16 @@ pub(crate) struct RoundRecords {
     states: Handle,
     mirror: Arc<str>,
     pub(crate) all: GroupRecords,
+    /// The records whose group has got a safe commit in a recreated topic in this round, and keeps
+    /// its limits only until the copy has grown.
+    pub(crate) awaiting_copy: Vec<GroupKey>,
 }
 
 impl RoundRecords {
     pub(crate) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
         Ok(Self {
             all: context.states.group_records(&context.mirror).await?,
+            awaiting_copy: Vec::new(),
             states: context.states.clone(),
             mirror: Arc::clone(&context.mirror),
         })

@@ -11,8 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::{LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::consumer_groups::offsets::Logs;
-use truemirror_verify::last_record::is_at_source;
+use truemirror_kafka::records::log::Log;
+use truemirror_verify::last_record::is_in_original;
 
 use crate::jobs::context::MirrorContext;
 
@@ -27,7 +29,7 @@ const AT_ONCE: usize = 16;
 /// The result of a comparison that has not found both logs equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mismatch {
-    /// The source has lost the last record of the copy.
+    /// The original has lost the last record of the copy.
     Differs,
     /// A cluster has not responded in time.
     Unknown,
@@ -46,31 +48,26 @@ impl SameLogs {
         context: &MirrorContext,
         copies: Logs,
     ) -> BTreeMap<TopicPartition, Mismatch> {
-        let deadline = Instant::now() + ROUND_TIMEOUT;
-        let unchecked: Vec<_> = copies
-            .into_iter()
-            .filter_map(|(name, log)| {
-                let epoch = context.source.leader(&name).map(|(_, epoch)| epoch);
-                let checked_in = self.0.get(&name);
-                let is_checked =
-                    checked_in.is_some_and(|checked| epoch.is_none_or(|epoch| epoch == *checked));
-                (!is_checked).then_some((name, log, epoch))
-            })
-            .collect();
-
-        let compared = stream::iter(unchecked).map(|(name, log, epoch)| async move {
-            let mismatch = compare(context, &name, log, deadline).await;
-            (name, epoch, mismatch)
-        });
-        let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).collect().await;
-
-        let mut mismatches = BTreeMap::new();
-        for (name, epoch, mismatch) in compared {
-            match mismatch {
-                Some(mismatch) => mismatches.extend([(name, mismatch)]),
-                None => self.0.extend(epoch.map(|epoch| (name, epoch))),
+        let mut epochs = Vec::new();
+        let mut comparisons = Vec::new();
+        for (name, range) in copies {
+            let epoch = context.source.leader(&name).map(|(_, epoch)| epoch);
+            let checked_in = self.0.get(&name);
+            if checked_in.is_some_and(|checked| epoch.is_none_or(|epoch| epoch == *checked)) {
+                continue;
             }
+
+            comparisons.push(Comparison {
+                original: log_at(&context.source, &name),
+                copy: log_at(&context.destination, &name),
+                range,
+            });
+            epochs.extend(epoch.map(|epoch| (name, epoch)));
         }
+
+        let mismatches = compare_all(comparisons).await;
+        epochs.retain(|(name, _)| !mismatches.contains_key(name));
+        self.0.extend(epochs);
         mismatches
     }
 
@@ -80,33 +77,53 @@ impl SameLogs {
     }
 }
 
-/// Compares the last record of a copy with the source. `None` if the source has it.
-async fn compare(
-    context: &MirrorContext,
-    name: &TopicPartition,
-    log: RangeInclusive<i64>,
-    deadline: Instant,
-) -> Option<Mismatch> {
+/// A copy whose last record is looked up in its original.
+pub(super) struct Comparison {
+    pub(super) original: Log,
+    pub(super) copy: Log,
+    /// The start and the high watermark of the copy.
+    pub(super) range: RangeInclusive<i64>,
+}
+
+/// The log that a cluster has under this name now.
+pub(super) fn log_at(cluster: &Cluster, name: &TopicPartition) -> Log {
+    let topic_id = cluster.leaders().topic_id(&name.topic);
+    Log::new(cluster, name, topic_id).within(PARTITION_TIMEOUT)
+}
+
+/// Compares in this order, as long as a round has time. The results have the names of the copies.
+pub(super) async fn compare_all(
+    comparisons: Vec<Comparison>,
+) -> BTreeMap<TopicPartition, Mismatch> {
+    let deadline = Instant::now() + ROUND_TIMEOUT;
+    let compared = stream::iter(comparisons).map(|comparison| async move {
+        let mismatch = compare(&comparison, deadline).await?;
+        Some((comparison.copy.partition, mismatch))
+    });
+    let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).collect().await;
+    compared.into_iter().flatten().collect()
+}
+
+/// `None` if the original has the last record of the copy.
+async fn compare(comparison: &Comparison, deadline: Instant) -> Option<Mismatch> {
     // A timeout polls once, also after its deadline. Thousands of such requests would hold up the
     // connection.
     if Instant::now() >= deadline {
         return Some(Mismatch::Unknown);
     }
 
-    let range = *log.start()..*log.end();
-    let comparison = is_at_source(
-        &context.source,
-        &context.destination,
-        name,
+    let Comparison {
+        original,
+        copy,
         range,
-        PARTITION_TIMEOUT,
-    );
-    match timeout_at(deadline, Box::pin(comparison)).await {
+    } = comparison;
+    let lookup = is_in_original(original, copy, *range.start()..*range.end());
+    match timeout_at(deadline, Box::pin(lookup)).await {
         Ok(Ok(true)) => None,
         Ok(Ok(false)) => Some(Mismatch::Differs),
         Ok(Err(error)) => {
             debug!(
-                partition = %name, error = %chain(&error),
+                partition = %copy.partition, error = %chain(&error),
                 "last record of the copy not compared"
             );
             Some(Mismatch::Unknown)

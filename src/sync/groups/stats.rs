@@ -1,7 +1,9 @@
 //! Counts the results of one round about groups, and keeps its most important error. Must not send
 //! a request.
 
+use std::collections::BTreeSet;
 use std::error::Error;
+use std::sync::Arc;
 
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
@@ -31,6 +33,8 @@ pub(super) struct RoundStats {
     /// Offsets that groups have read since the last round.
     pub(super) repeats: i64,
     pub(super) failed: u64,
+    /// The groups for which a right on the group or on a topic is missing.
+    pub(super) denied: BTreeSet<Arc<str>>,
     /// Why a commit waits for a later round, without an error.
     pub(super) deferred: Option<String>,
     /// The first error that is not retriable, or else the first error.
@@ -46,6 +50,13 @@ struct Failure {
 impl RoundStats {
     /// Counts a broker's error about one group.
     pub(super) fn of_group(&mut self, cluster: &Cluster, group: &str, what: &str, code: ErrorCode) {
+        if matches!(
+            code,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        ) {
+            self.denied.insert(group.into());
+        }
+
         let operation = match cluster.side() {
             Side::Source => "Describe",
             Side::Destination => "Read",
@@ -89,6 +100,16 @@ impl RoundStats {
                 commit.offset
             ));
         }
+    }
+
+    /// Adds the commits and the errors of a part of the round.
+    pub(super) fn add_results(&mut self, part: Self) {
+        self.committed += part.committed;
+        let failed = self.failed + part.failed;
+        if let Some(failure) = part.failure {
+            self.note(failure);
+        }
+        self.failed = failed;
     }
 
     /// Counts an error that a later round may not have.

@@ -11,6 +11,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::release::missing_signs;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::to_be_held;
@@ -319,6 +321,14 @@ async fn inherit_commits(
     topic: &Arc<str>,
     partitions: i32,
 ) -> Result<(), StepError> {
+    // Only a recreation leaves a note without ends. It has recorded where the groups go on, and the
+    // ends of its empty topic would send them all to the start.
+    let states = &context.states;
+    let repaired = states.note_here(&context.mirror, NoteKind::Repaired, Arc::clone(topic));
+    if repaired.await? == Some(Note::Repaired(OffsetsByPartition::new())) {
+        return Ok(());
+    }
+
     let names = (0..partitions).map(|partition| TopicPartition::new(topic, partition));
     let (logs, _) = logs(&context.destination, names.clone(), context.request_timeout).await;
     let ends = names.map(|name| {

@@ -8,6 +8,7 @@
 //! - The topic is marked in the state topic first, and every owner has recorded that it stands
 //!   still. So truemirror does not append any more.
 //! - Both logs are compared again after the rescue, if one is configured, and still differ.
+//! - The state topic says where each group goes on. `groups::inherited` commits that afterwards.
 //! - No transaction is open, and the planner has proved that the topic is a standby.
 //! - The record of the topic is read last, under the coordinator's lease, and still has the mark.
 //! - The request names the topic id, so it cannot hit a later topic of the same name.
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
+use truemirror_domain::names::abridged;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
@@ -26,7 +28,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
-use truemirror_removal::{Extent, Subject, Verdict};
+use truemirror_removal::{ClusterCommits, Extent, GroupMoves, Subject, Verdict};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
 
@@ -318,8 +320,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
             mirror = %context.mirror, %topic, partition, offset, %reason,
             deleted_topic_id = %topic_id, deleted_partitions = count(subject.topics.destination),
             "destination topic differs from its source: truemirror deletes it with all of its \
-             partitions, and copies the topic again from the beginning. Groups that are not copied \
-             lose their offsets: reset them before their consumers start"
+             partitions, and copies the topic again from the beginning. Groups go on at their \
+             offsets, or at the first record that differs"
         );
     }
 
@@ -358,6 +360,7 @@ async fn save_and_delete(
     }
 
     check_later_steps(subject, Extent::Topic).await?;
+    let moves = find_group_moves(context, subject).await?;
     let standby = permit_repair(context, topic).await?;
     // The rescue and the comparison can have taken long.
     ensure_transactions_ended(subject).await?;
@@ -369,8 +372,41 @@ async fn save_and_delete(
         return Ok(ActOutcome::Continue);
     }
 
+    keep_commits(context, topic, moves).await?;
     delete(context, topic, copy.topic_id, standby).await?;
     Ok(ActOutcome::Continue)
+}
+
+/// Finds out where the groups of the destination go on in the new topic.
+async fn find_group_moves(
+    context: &Context,
+    subject: &Subject<'_>,
+) -> Result<GroupMoves, StepError> {
+    let commits = ClusterCommits::read(&context.destination, context.request_timeout).await?;
+    if !commits.hidden.is_empty() {
+        warn!(
+            mirror = %context.mirror, topic = %subject.name, groups = abridged(&commits.hidden, 20),
+            "truemirror may not describe these groups, so it cannot keep their offsets in the \
+             topic that it deletes. If they read it, reset them before their consumers start"
+        );
+    }
+    Ok(subject.group_moves(Extent::Topic, &commits).await?)
+}
+
+/// Records the places of the groups, because Kafka deletes their commits with the topic.
+async fn keep_commits(
+    context: &Context,
+    topic: &Arc<str>,
+    moves: GroupMoves,
+) -> Result<(), StepError> {
+    let GroupMoves { cuts, positions } = moves;
+    if positions.is_empty() {
+        return Ok(());
+    }
+
+    let states = &context.states;
+    let written = states.keep_commits(&context.mirror, Arc::clone(topic), cuts, positions);
+    Ok(written.await?)
 }
 
 /// Sets the mark under which the owners of the topic's partitions stand still.

@@ -3,4 +3,5 @@
 mod deleted_groups;
 mod failovers;
 mod offsets;
+mod readers_of_copies;
 mod share_groups;

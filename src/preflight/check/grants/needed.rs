@@ -217,6 +217,11 @@ impl Direction<'_> {
         rights.add(Kind::Group, &[members], &[READ]);
         let groups = self.groups();
         rights.add(Kind::Group, &groups, &[READ]);
+        // A commit that is carried from a copy at the source needs Read on its original. The other
+        // direction has a configuration of its own, which mostly has the same patterns.
+        if mirror.groups.sync && !filter.prefix.is_empty() {
+            rights.add(Kind::Topic, &Scope::of_all(&filter.include), &[READ]);
+        }
         // A pair removes the copied commits of a deleted group.
         if mirror.pair.is_some() {
             rights.add(Kind::Group, &groups, &[DELETE]);
@@ -224,10 +229,9 @@ impl Direction<'_> {
         if self.source_version.min(self.destination_version) == Version::Current {
             rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
         }
-        // After a truncation and on a way back, truemirror moves back every group that would skip
-        // records.
-        let goes_back = self.extras.failback || self.on_divergence == OnDivergence::Recreate;
-        if self.on_divergence == OnDivergence::Truncate || (goes_back && mirror.groups.sync) {
+        // After a repair and on a way back, truemirror moves every group that would skip records.
+        let goes_back = self.extras.failback && mirror.groups.sync;
+        if self.on_divergence != OnDivergence::Fail || goes_back {
             rights.add(Kind::Group, &[Scope::All], &[READ]);
         }
 
@@ -439,6 +443,7 @@ mod tests {
                 Current,
                 vec![
                     "Create --topic 't.diverged.' prefixed",
+                    "Read --group '*'",
                     "Describe --transactional-id '*'",
                 ],
             ),
@@ -457,6 +462,16 @@ mod tests {
             found.retain(|command| !base.contains(command));
             assert_eq!(found, wanted, "{more}");
         }
+    }
+
+    #[test]
+    fn a_mirror_with_a_prefix_may_commit_in_the_originals_of_the_destination() {
+        let has_right = |groups: &str| {
+            let more = format!("include = [\"t\"]\nprefix = \"a.\"\n[mirror.groups]\n{groups}");
+            let scripts = short(&more, Extras::default(), Version::Current);
+            scripts[1].contains(&"Read --topic t".to_owned())
+        };
+        assert!(has_right("sync = true") && !has_right("sync = false"));
     }
 
     #[test]

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 
 use super::existing::Restarts;
-use super::rows::Row;
+use super::moved_groups::MovedGroups;
+use super::rows::{Action, Row};
 use crate::survey::topics::MirrorTopics;
 use crate::survey::{self, Pair};
 
@@ -19,10 +20,43 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
     inherited.extend(restarts.truncated);
 
     let mut rows = offsets::rows(pair, topics, inherited, &restarts.deleted).await;
+    add_moved_groups(pair, &restarts.moved_groups, &mut rows);
     if pair.mirror.groups.sync && super::topics::any_is_active(topics) {
         rows.extend(configs::rows(pair).await);
     }
     rows
+}
+
+/// Says in the row of each group where it goes on after the repairs.
+fn add_moved_groups(pair: &Pair<'_>, moved: &MovedGroups, rows: &mut Vec<Row>) {
+    let mut without_row = moved.places.clone();
+    let words = |places: &[String]| format!("after the repair it goes on at {}", places.join(", "));
+
+    for row in rows.iter_mut() {
+        if let Some(places) = without_row.remove(row.name.as_str()) {
+            let separator = if row.remark.is_empty() { "" } else { "; " };
+            row.remark = format!("{}{separator}{}", row.remark, words(&places));
+        }
+    }
+    for (group, places) in without_row {
+        let row = pair.row(offsets::WHAT, &*group, Action::Commit);
+        let offsets = format!("{} offsets", places.len());
+        rows.push(row.to(offsets).remark(words(&places)));
+    }
+
+    for group in moved.hidden() {
+        if !rows.iter().any(|row| row.name == **group) {
+            let grant = pair.destination.tools.grant(&["Read"], &["--group", group]);
+            let row = pair.row(offsets::WHAT, &**group, Action::ByHand);
+            rows.push(row.remark(format!(
+                "if it reads a topic that is repaired, it can skip records; {grant}"
+            )));
+        }
+    }
+    if let Some(unknown) = &moved.unknown {
+        let message = format!("groups that lose a commit by a repair: {unknown}");
+        rows.push(pair.note(offsets::WHAT, Action::Unknown, message));
+    }
 }
 
 /// The `continued` topics whose commits at the destination `run` inherits. They have no new ends.

@@ -24,7 +24,7 @@ use crate::plan::rows::{Action, Row};
 use crate::survey::topics::MirrorTopics;
 use crate::survey::{Connected, Pair};
 
-const WHAT: &str = "group offsets";
+pub(super) const WHAT: &str = "group offsets";
 
 type Offsets = BTreeMap<TopicPartition, Committed>;
 

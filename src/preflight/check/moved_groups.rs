@@ -1,0 +1,49 @@
+//! The rows about groups from which a repair would take a commit. Must not find them: `plan` does.
+
+use truemirror_domain::names::abridged;
+use truemirror_kafka::cluster::tools::in_prose;
+
+use super::report::{CheckReport, some};
+use crate::plan::moved_groups::MovedGroups;
+use crate::survey::{Pair, Remedy};
+
+const CHECK: &str = "groups of a repair";
+
+/// The most groups in the row. `plan` has a row for each.
+const SHOWN_GROUPS: usize = 20;
+
+pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckReport) {
+    let mirror = &pair.mirror.name;
+
+    let sentences: Vec<String> = moved
+        .places
+        .iter()
+        .map(|(group, places)| format!("{} goes on at {}", in_prose(group), some(places)))
+        .collect();
+    if !sentences.is_empty() {
+        let found = format!(
+            "the repair takes the commits of these groups, and they skip no record: {}",
+            abridged(&sentences, SHOWN_GROUPS)
+        );
+        let remedy = "stop their consumers at the destination until the repair is over; truemirror \
+                      plan lists every group";
+        report.warn(CHECK, mirror, found, remedy);
+    }
+
+    let hidden = moved.hidden();
+    if !hidden.is_empty() {
+        let found = format!(
+            "Describe is missing at the destination for {}: if they read a topic that is repaired, \
+             they can skip records",
+            some(hidden)
+        );
+        let tools = &pair.destination.tools;
+        let remedy = Remedy::with_grant(tools, tools.grant_each(&["Read"], "--group", hidden));
+        report.warn(CHECK, mirror, found, remedy);
+    }
+
+    if let Some(unknown) = &moved.unknown {
+        let found = format!("it is unknown which groups lose a commit: {unknown}");
+        report.warn(CHECK, mirror, found, "check again");
+    }
+}

@@ -1,0 +1,87 @@
+//! The groups from which the repairs of `run` would take a commit, and where they go on, in words.
+//! Must not choose an offset: [`truemirror_removal`] does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::types::TopicPartition;
+use truemirror_removal::{ClusterCommits, Extent, Removal, Subject, Unknown};
+
+use crate::survey::{Connected, Pair};
+
+/// The groups that the repairs of one mirror move.
+#[derive(Debug, Default)]
+pub(crate) struct MovedGroups {
+    /// By group: its place in each partition in which it loses its commit.
+    pub(crate) places: BTreeMap<Arc<str>, Vec<String>>,
+    /// Why further groups may lose a commit.
+    pub(crate) unknown: Option<Unknown>,
+    /// The commits of the destination, once a repair has needed them.
+    at_destination: Option<ClusterCommits>,
+    /// The commits of the source, once a copied group has needed them.
+    at_source: Option<ClusterCommits>,
+}
+
+impl MovedGroups {
+    /// Adds the groups of one repair.
+    pub(super) async fn add(&mut self, pair: &Pair<'_>, subject: &Subject<'_>, removal: &Removal) {
+        if self.unknown.is_none() {
+            self.unknown = self.find(pair, subject, removal).await.err();
+        }
+    }
+
+    /// The groups of the destination whose commits truemirror may not read, if there is a repair.
+    pub(crate) fn hidden(&self) -> &[Arc<str>] {
+        let commits = self.at_destination.as_ref();
+        commits.map_or(&[], |commits| &commits.hidden)
+    }
+
+    async fn find(
+        &mut self,
+        pair: &Pair<'_>,
+        subject: &Subject<'_>,
+        removal: &Removal,
+    ) -> Result<(), Unknown> {
+        let extent = match removal.cuts.as_slice() {
+            [] => Extent::Topic,
+            cuts => Extent::Ends(cuts),
+        };
+        let at_destination = read_once(&mut self.at_destination, pair.destination).await?;
+        let moves = subject.group_moves(extent, at_destination).await?;
+
+        let settings = &pair.mirror.groups;
+        let topic = subject.name;
+        for (group, offsets) in moves.positions {
+            let mut at_source = None;
+            if settings.sync && settings.filter.matches(&group) {
+                at_source = Some(read_once(&mut self.at_source, pair.source).await?);
+            }
+
+            let places = offsets.into_iter().map(|(partition, offset)| {
+                let offset_in = |commits: &ClusterCommits| commits.offset(&group, topic, partition);
+                let name = TopicPartition::of(topic, partition);
+                let committed = offset_in(at_destination).unwrap_or(offset);
+                match at_source.and_then(offset_in) {
+                    Some(copied) => format!(
+                        "offset {copied} of {name} (its commit at the source; now {committed})"
+                    ),
+                    None => format!("offset {offset} of {name} (now {committed})"),
+                }
+            });
+            let of_group = self.places.entry(Arc::clone(&group)).or_default();
+            of_group.extend(places);
+        }
+        Ok(())
+    }
+}
+
+async fn read_once<'c>(
+    known: &'c mut Option<ClusterCommits>,
+    connected: &Connected,
+) -> Result<&'c ClusterCommits, Unknown> {
+    let commits = match known.take() {
+        Some(commits) => commits,
+        None => ClusterCommits::read(&connected.cluster, connected.timeout).await?,
+    };
+    Ok(known.insert(commits))
+}

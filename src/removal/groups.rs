@@ -1,0 +1,139 @@
+//! Finds the groups from which a deletion or a cut takes a commit, and where they go on. Must not
+//! commit, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use truemirror_domain::groups::repairs::offset_after_repair;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::consumer_groups::offsets::read_groups;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::needs::Extent;
+use super::subject::Subject;
+use super::unknown::Unknown;
+
+/// By group: its offsets in one topic.
+pub type GroupPositions = BTreeMap<Arc<str>, OffsetsByPartition>;
+
+/// The commits of the groups of one cluster.
+#[derive(Debug, Default)]
+pub struct ClusterCommits {
+    by_topic: BTreeMap<Arc<str>, GroupPositions>,
+    /// The groups whose commits truemirror may not read.
+    pub hidden: Vec<Arc<str>>,
+}
+
+impl ClusterCommits {
+    /// Fails unless every broker responds.
+    #[truemirror_host::boxed]
+    pub async fn read(cluster: &Cluster, timeout: Duration) -> Result<Self, Unknown> {
+        let leaders = cluster.leaders();
+        let mut requests = Vec::new();
+        for broker in leaders.brokers.keys().copied() {
+            requests.push(async move {
+                let connection = cluster.broker(broker, Lane::Groups).await?;
+                read_groups(&connection, |_| true, timeout).await
+            });
+        }
+
+        let mut commits = Self::default();
+        for response in join_all(requests).await {
+            for (group, offsets) in response.map_err(Unknown::of)?.offsets {
+                match offsets {
+                    Ok(offsets) => {
+                        for (name, committed) in offsets {
+                            let groups = commits.by_topic.entry(name.topic).or_default();
+                            let of_group = groups.entry(Arc::clone(&group)).or_default();
+                            of_group.insert(name.partition, committed.offset);
+                        }
+                    }
+                    Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => commits.hidden.push(group),
+                    // The group was deleted after the listing.
+                    Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
+                    Err(code) => {
+                        let side = cluster.side();
+                        return Err(Unknown::GroupError { side, group, code });
+                    }
+                }
+            }
+        }
+        Ok(commits)
+    }
+
+    pub fn offset(&self, group: &str, topic: &str, partition: i32) -> Option<i64> {
+        let offsets = self.by_topic.get(topic)?.get(group)?;
+        offsets.get(&partition).copied()
+    }
+}
+
+/// The effect of a removal on the groups of the destination.
+#[derive(Debug, Default)]
+pub struct GroupMoves {
+    /// By partition: the end of the records that the source has, too.
+    pub cuts: OffsetsByPartition,
+    /// Where each group goes on in the partitions in which it loses its commit.
+    pub positions: GroupPositions,
+}
+
+impl Subject<'_> {
+    /// `commits` are those of the destination. Compares both logs only if a deletion takes one.
+    pub async fn group_moves(
+        &self,
+        extent: Extent<'_>,
+        commits: &ClusterCommits,
+    ) -> Result<GroupMoves, Unknown> {
+        let Some(mut positions) = commits.by_topic.get(self.name).cloned() else {
+            return Ok(GroupMoves::default());
+        };
+
+        let cuts = match extent {
+            Extent::Topic => self.move_into_new_topic(&mut positions).await?,
+            Extent::Ends(surpluses) => {
+                let cuts = surpluses.iter().map(|(index, cut)| (*index, cut.from));
+                let cuts = cuts.collect();
+                move_to_cuts(&mut positions, &cuts);
+                cuts
+            }
+        };
+        positions.retain(|_, offsets| !offsets.is_empty());
+        Ok(GroupMoves { cuts, positions })
+    }
+
+    /// Gives each group the place that a truncation would give it. Returns the cuts of that
+    /// truncation.
+    #[truemirror_host::boxed]
+    async fn move_into_new_topic(
+        &self,
+        positions: &mut GroupPositions,
+    ) -> Result<OffsetsByPartition, Unknown> {
+        let ends = self.ends(Side::Destination).await?.into_iter();
+        let mut cuts: OffsetsByPartition = ends
+            .map(|(index, ends)| (index, ends.high_watermark))
+            .collect();
+        let surpluses = self.surpluses(self.common_partitions().collect()).await?;
+        cuts.extend(surpluses.iter().map(|(index, cut)| (*index, cut.from)));
+
+        let at_source = self.ends(Side::Source).await?;
+        for (partition, offset) in positions.values_mut().flatten() {
+            let cut = cuts.get(partition).copied().unwrap_or(0);
+            let source_start = at_source.get(partition).map_or(0, |ends| ends.log_start);
+            *offset = offset_after_repair(*offset, cut, source_start);
+        }
+        Ok(cuts)
+    }
+}
+
+/// Keeps only the commits behind a cut, and sets them to the cut.
+fn move_to_cuts(positions: &mut GroupPositions, cuts: &OffsetsByPartition) {
+    for offsets in positions.values_mut() {
+        let behind = cuts
+            .iter()
+            .filter(|(partition, cut)| offsets.get(partition).is_some_and(|offset| offset > cut));
+        *offsets = behind.map(|(partition, cut)| (*partition, *cut)).collect();
+    }
+}

@@ -1,0 +1,384 @@
+//! Between two active clusters, carries the commits that groups have in a copy at the source to its
+//! original at the destination. Must not decide about one offset: `domain::groups::carried` does.
+//!
+//! The opposite mirror has made the copy, and the source's state topic has a record of each commit
+//! that it has made there. This mirror neither copies nor carries these commits, so no commit ever
+//! returns to the cluster that it came from.
+
+mod originals;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+use truemirror_coordinator::copies::OppositeRecords;
+use truemirror_coordinator::{Unavailable, Upstream};
+use truemirror_domain::groups::carried::{next_record, runs_by_itself};
+use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::group_records::{
+    GroupRecords, GroupValue, all_commits, commits_key, own_commits,
+};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError};
+
+use self::originals::Originals;
+use super::commit::commit;
+use super::idle::IdleGroups;
+use super::invalid_commits::commit_of;
+use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets, by_topic};
+use super::read::{list_destination, read_destination};
+use super::records::{Change, RoundRecords};
+use super::scope::Scope;
+use super::stats::RoundStats;
+use crate::jobs::context::MirrorContext;
+
+/// How long after its start the job waits for the first read of the source's state topic.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a round waits for the newest records of the source's state topic.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The most groups and topics that a message names.
+const SHOWN_NAMES: usize = 20;
+
+type DestinationGroups = BTreeMap<Arc<str>, DestinationGroup>;
+
+/// Carries the commits of one mirror. It does nothing unless both directions have a prefix.
+pub(super) struct Carrier {
+    upstream: Upstream,
+    started_at: Instant,
+    /// The records of the opposite mirrors, as of the last read of the source's groups.
+    opposite: OppositeRecords,
+    /// False if these records can be older than the commits.
+    is_current: bool,
+    /// The commits of clients in the copies of the opposite mirrors.
+    in_copies: OffsetsByGroup,
+    originals: Originals,
+    idle: IdleGroups,
+}
+
+impl Carrier {
+    pub(super) fn new(upstream: Upstream) -> Self {
+        Self {
+            upstream,
+            started_at: Instant::now(),
+            opposite: OppositeRecords::default(),
+            is_current: true,
+            in_copies: OffsetsByGroup::new(),
+            originals: Originals::default(),
+            idle: IdleGroups::default(),
+        }
+    }
+
+    /// Removes the commits that the opposite mirror has made from the `responses` of the source,
+    /// and keeps those of clients in its copies for [`Self::carry`].
+    #[truemirror_host::boxed]
+    pub(super) async fn sort_out(
+        &mut self,
+        context: &MirrorContext,
+        responses: &mut [(BrokerId, Result<BrokerGroups, GroupCallError>)],
+    ) {
+        self.in_copies.clear();
+        let has_response = responses.iter().any(|(_, response)| response.is_ok());
+        if context.source.view().prefix().is_empty() || !has_response {
+            return;
+        }
+        self.read_opposite_records(context).await;
+
+        let brokers = responses.iter_mut().flat_map(|(_, response)| response);
+        for (group, offsets) in brokers.flat_map(|broker| &mut broker.offsets) {
+            let Ok(offsets) = offsets else { continue };
+            offsets.retain(|name, commit| !self.opposite.has_commit(group, name, commit.offset));
+
+            let in_copies: Offsets = offsets
+                .iter()
+                .filter(|(name, _)| self.opposite.follows_original(name))
+                .map(|(name, commit)| (name.clone(), commit.clone()))
+                .collect();
+            if !in_copies.is_empty() {
+                self.in_copies.insert(Arc::clone(group), in_copies);
+            }
+        }
+    }
+
+    /// A mirror records a commit before it makes it. So the end of the source's state topic
+    /// accounts for each commit that was read before.
+    async fn read_opposite_records(&mut self, context: &MirrorContext) {
+        let first_read = async {
+            // The first listing of the source shows whether it has a state topic.
+            context.topics.clone().wait_for(|set| set.known).await.ok();
+            if let Some(model) = self.upstream.model() {
+                model.until_loaded().await;
+            }
+        };
+        timeout_at(self.started_at + LOAD_TIMEOUT, first_read)
+            .await
+            .ok();
+
+        let destination = &context.destination;
+        let model = self.upstream.model();
+        let Some(model) = model.filter(|model| !model.opposite_mirrors(destination).is_empty())
+        else {
+            self.opposite = OppositeRecords::default();
+            return;
+        };
+
+        let catching_up = self.upstream.read_to_end(&context.source, CATCH_UP_TIMEOUT);
+        self.is_current = catching_up.await;
+        self.opposite = model.opposite_records(destination);
+    }
+
+    /// Carries the commits that [`Self::sort_out`] has kept. `shares` names the share groups.
+    #[truemirror_host::boxed]
+    pub(super) async fn carry(
+        &mut self,
+        context: &MirrorContext,
+        scope: &Scope,
+        shares: &BTreeSet<Arc<str>>,
+        records: &mut RoundRecords,
+        stats: &mut RoundStats,
+    ) -> Result<(), Unavailable> {
+        let mut in_copies = take(&mut self.in_copies);
+        if self.opposite.copies.is_empty() {
+            return Ok(());
+        }
+        if !self.is_current && !in_copies.is_empty() {
+            let message = "the state topic of the source cannot be read to its end, so no commit \
+                           is carried from a copy to its original";
+            stats.note_retriable(message.to_owned());
+            return Ok(());
+        }
+
+        // A group with a record is compared even if it has nothing to carry, so that its record
+        // ends when a client commits.
+        let carried = carried_records(context, &records.all);
+        for (_, group, _) in all_commits(&carried) {
+            in_copies.entry(Arc::clone(group)).or_default();
+        }
+        if !matches!(scope, Scope::All) {
+            self.idle = IdleGroups::default();
+        }
+        self.idle.leave_out(&mut in_copies);
+
+        let mut own_stats = RoundStats::default();
+        let originals = &mut self.originals;
+        originals
+            .find(context, &self.opposite, &in_copies, &mut own_stats)
+            .await;
+        let groups = Vec::from_iter(in_copies.keys().cloned());
+        let at_destination = read_destination(context, &groups, shares, &mut own_stats).await;
+
+        let mut pending = self.pending(&in_copies, &at_destination, &carried);
+        leave_out_active(context, &mut pending, &at_destination, &mut own_stats).await;
+        let commits = self
+            .choose_commits(context, pending, &at_destination, &mut own_stats)
+            .await;
+
+        let changes = record_changes(&carried, &commits, &at_destination);
+        records.write(changes).await?;
+
+        if own_stats.failed == 0 && own_stats.denied.is_empty() {
+            let settled = in_copies.iter();
+            for (group, offsets) in settled.filter(|(group, _)| !commits.contains_key(*group)) {
+                self.idle.found_equal(group, offsets);
+            }
+        }
+
+        // The records alone say which carried commits are ours.
+        let mut untracked = OurOffsets::new();
+        commit(
+            context,
+            commits,
+            &at_destination,
+            shares,
+            &mut untracked,
+            &mut own_stats,
+        )
+        .await;
+
+        if let Some(message) = self.missing_rights(context, &own_stats.denied, &in_copies) {
+            stats.note_lasting(message);
+        }
+        stats.add_results(own_stats);
+        Ok(())
+    }
+
+    /// The commits in copies that differ from those in the originals, unless their group runs there
+    /// by itself.
+    fn pending(
+        &self,
+        in_copies: &OffsetsByGroup,
+        at_destination: &DestinationGroups,
+        carried: &GroupRecords,
+    ) -> OffsetsByGroup {
+        let mut pending = OffsetsByGroup::new();
+        for (group, offsets) in in_copies {
+            let Some(at_destination) = at_destination.get(group) else {
+                continue;
+            };
+
+            let mut used_by_clients = by_topic(&at_destination.offsets);
+            used_by_clients.retain(|topic, offsets| {
+                own_commits(carried, topic, group).is_none_or(|own| runs_by_itself(own, offsets))
+            });
+
+            let mut offsets = offsets.clone();
+            offsets.retain(|name, committed| {
+                self.originals.of(name).is_some_and(|original| {
+                    !used_by_clients.contains_key(&original.topic)
+                        && at_destination.offsets.get(&original) != Some(committed)
+                })
+            });
+            if !offsets.is_empty() {
+                pending.insert(Arc::clone(group), offsets);
+            }
+        }
+        pending
+    }
+
+    /// The commits in the originals, for the `pending` commits in their copies.
+    async fn choose_commits(
+        &mut self,
+        context: &MirrorContext,
+        pending: OffsetsByGroup,
+        at_destination: &DestinationGroups,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        let copies: BTreeSet<TopicPartition> =
+            pending.values().flat_map(Offsets::keys).cloned().collect();
+        let equal_logs = self
+            .originals
+            .equal_logs(context, &self.opposite, copies, stats)
+            .await;
+
+        let mut commits = OffsetsByGroup::new();
+        for (group, offsets) in pending {
+            for (name, committed) in offsets {
+                let Some((logs, original)) = equal_logs.get(&name).zip(self.originals.of(&name))
+                else {
+                    continue;
+                };
+
+                // Metadata can list finished records, counted from the offset. It would be wrong
+                // for another offset.
+                let target = match logs.carried_offset(committed.offset) {
+                    offset if offset == committed.offset => committed,
+                    offset => commit_of(offset),
+                };
+                let current = at_destination.get(&group);
+                if current.and_then(|current| current.offsets.get(&original)) != Some(&target) {
+                    let of_group = commits.entry(Arc::clone(&group)).or_default();
+                    of_group.insert(original, target);
+                }
+            }
+        }
+        commits
+    }
+
+    /// Names the `denied` groups, and the grant that lets truemirror commit for them.
+    fn missing_rights(
+        &self,
+        context: &MirrorContext,
+        denied: &BTreeSet<Arc<str>>,
+        in_copies: &OffsetsByGroup,
+    ) -> Option<String> {
+        let mut groups = Vec::new();
+        let mut topics = BTreeSet::new();
+        for (group, offsets) in in_copies.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            if denied.contains(group) {
+                groups.push(&**group);
+                let names = offsets.keys();
+                topics.extend(names.filter_map(|name| self.originals.likely_name(&name.topic)));
+            }
+        }
+        if groups.is_empty() {
+            return None;
+        }
+
+        let shown: Vec<String> = groups.iter().map(|group| in_prose(group)).collect();
+        let groups = groups.into_iter().take(SHOWN_NAMES);
+        let topics = topics.into_iter().take(SHOWN_NAMES);
+        let resources: Vec<&str> = topics
+            .flat_map(|topic| ["--topic", topic])
+            .chain(groups.flat_map(|group| ["--group", group]))
+            .collect();
+        Some(format!(
+            "these groups read a copy at the source, and can skip records of its original if they \
+             move, because truemirror may not commit there: {}; {}",
+            abridged(&shown, SHOWN_NAMES),
+            context.destination.tools().remedy(&["Read"], &resources)
+        ))
+    }
+}
+
+/// The records about commits in topics that are no copies of this mirror.
+fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupRecords {
+    let model = context.states.model();
+    let own_copies = model.pick_topics(&context.mirror, |_| Some(()));
+    all_commits(records)
+        .filter(|(topic, ..)| !own_copies.contains_key(*topic))
+        .map(|(topic, group, own)| (commits_key(topic, group), GroupValue::Commits(own.clone())))
+        .collect()
+}
+
+/// Drops the groups that have members at the destination, or may have: they run there by
+/// themselves. A record of their refused commits could match a later commit of their members.
+async fn leave_out_active(
+    context: &MirrorContext,
+    pending: &mut OffsetsByGroup,
+    at_destination: &DestinationGroups,
+    stats: &mut RoundStats,
+) {
+    let coordinator = |group: &Arc<str>| Some(at_destination.get(group)?.coordinator);
+    let brokers: BTreeSet<BrokerId> = pending.keys().filter_map(coordinator).collect();
+    let listings = list_destination(context, brokers.iter().copied()).await;
+
+    for (broker, listing) in brokers.into_iter().zip(listings) {
+        match listing {
+            Ok(has_members) => pending.retain(|group, _| has_members.get(group) != Some(&true)),
+            Err(error) => {
+                stats.unreached(&format!("groups of destination broker {broker}"), &error);
+                pending.retain(|group, _| coordinator(group) != Some(broker));
+            }
+        }
+    }
+}
+
+/// The records that must precede `commits`, and the removals of records whose commits are gone.
+fn record_changes(
+    carried: &GroupRecords,
+    commits: &OffsetsByGroup,
+    at_destination: &DestinationGroups,
+) -> Vec<Change> {
+    let mut intended = BTreeMap::new();
+    for (topic, group, _) in all_commits(carried) {
+        intended.insert((Arc::clone(topic), group), BTreeMap::new());
+    }
+    for (group, offsets) in commits {
+        for (topic, offsets) in by_topic(offsets) {
+            intended.insert((topic, group), offsets);
+        }
+    }
+
+    let mut changes = Vec::new();
+    for ((topic, group), commits) in intended {
+        let Some(at_destination) = at_destination.get(group) else {
+            continue;
+        };
+        let of_topic = TopicPartition::of(&topic, 0)..=TopicPartition::of(&topic, i32::MAX);
+        let present = at_destination.offsets.range(of_topic);
+        let present = present.map(|(name, commit)| (name.partition, commit.offset));
+
+        let old = own_commits(carried, &topic, group).cloned();
+        let old = old.unwrap_or_default();
+        let new = next_record(&old, &present.collect(), &commits);
+        if new != old {
+            let value = (!new.offsets.is_empty()).then_some(GroupValue::Commits(new));
+            changes.push((commits_key(&topic, group), value));
+        }
+    }
+    changes
+}

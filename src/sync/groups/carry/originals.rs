@@ -1,0 +1,282 @@
+//! Finds the originals of the source's copies at the destination, and checks that their offsets
+//! mean the same records. Must not read or change a commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_coordinator::copies::{OppositeCopy, OppositeRecords};
+use truemirror_domain::groups::carried::{CopyAndOriginal, Hindrance, original_names};
+use truemirror_domain::side::BySide;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Metadata, Topics};
+use truemirror_kafka::consumer_groups::offsets::logs;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::groups::offsets::{Offsets, OffsetsByGroup};
+use crate::groups::same_logs::{Comparison, Mismatch, compare_all, log_at};
+use crate::groups::stats::RoundStats;
+use crate::jobs::context::MirrorContext;
+
+/// The logs of some partitions, by the name of the copy.
+pub(super) type LogsByCopy = BTreeMap<TopicPartition, CopyAndOriginal>;
+
+/// A topic of the destination that the source has a copy of.
+struct Original {
+    name: Arc<str>,
+    id: TopicId,
+}
+
+/// The known originals. Each copy has its name with the prefix of this mirror, as the source shows
+/// all names.
+#[derive(Default)]
+pub(super) struct Originals {
+    /// Clients of their own, because those of the mirror forget the topics that it does not copy.
+    clusters: Option<BySide<Cluster>>,
+    by_copy: BTreeMap<Arc<str>, Original>,
+    /// By copy: the likely name of an original that the destination hides.
+    hidden: BTreeMap<Arc<str>, Arc<str>>,
+    /// The copies that the last round had no time to compare. The next round begins with them.
+    postponed: BTreeSet<TopicPartition>,
+    /// The copies about which the log has a warning.
+    warned: BTreeSet<Arc<str>>,
+}
+
+impl Originals {
+    /// The original of a partition of a copy.
+    pub(super) fn of(&self, copy: &TopicPartition) -> Option<TopicPartition> {
+        let original = self.by_copy.get(&copy.topic)?;
+        Some(TopicPartition::of(&original.name, copy.partition))
+    }
+
+    /// The name for a grant on the original of a copy.
+    pub(super) fn likely_name(&self, copy: &str) -> Option<&str> {
+        let known = self.by_copy.get(copy).map(|original| &*original.name);
+        known.or_else(|| self.hidden.get(copy).map(|name| &**name))
+    }
+
+    fn clusters(&mut self, context: &MirrorContext) -> Option<BySide<Cluster>> {
+        if self.clusters.is_none() {
+            self.clusters = Some(BySide {
+                source: context.source.anew().ok()?,
+                destination: context.destination.anew().ok()?,
+            });
+        }
+        self.clusters.clone()
+    }
+
+    /// Looks up the unknown originals of the copies in which groups have `commits`. The topic id
+    /// decides. A group whose original is hidden counts as denied.
+    pub(super) async fn find(
+        &mut self,
+        context: &MirrorContext,
+        opposite: &OppositeRecords,
+        commits: &OffsetsByGroup,
+        stats: &mut RoundStats,
+    ) {
+        self.hidden.clear();
+        self.by_copy.retain(|copy, original| {
+            let record = opposite.copies.get(copy);
+            record.is_some_and(|record| record.original_id == original.id)
+        });
+
+        let read_copies = commits.values().flat_map(Offsets::keys);
+        let unknown: BTreeMap<&Arc<str>, &OppositeCopy> = read_copies
+            .filter(|name| !self.by_copy.contains_key(&name.topic))
+            .filter_map(|name| opposite.copies.get_key_value(&name.topic))
+            .collect();
+        if unknown.is_empty() {
+            return;
+        }
+        let Some(clusters) = self.clusters(context) else {
+            return;
+        };
+
+        let candidates = unknown.values().flat_map(|copy| original_names(&copy.name));
+        let candidates: BTreeSet<Arc<str>> = candidates.map(Arc::from).collect();
+        let listing = match list(&clusters.destination, candidates).await {
+            Ok(listing) => listing,
+            Err(error) => return stats.without_response("originals of copies", &error),
+        };
+
+        let prefix = context.source.view().prefix().text();
+        for (name, copy) in unknown {
+            let id = copy.original_id;
+            let has_id = |candidate: &&str| !id.is_zero() && listing.topic_id(candidate) == id;
+            if let Some(found) = original_names(&copy.name).find(has_id) {
+                // This mirror writes the commits in its own copies by other rules.
+                let found = Arc::from(found);
+                if context
+                    .states
+                    .model()
+                    .topic(&context.mirror, &found)
+                    .is_none()
+                {
+                    let original = Original { name: found, id };
+                    self.by_copy.insert(Arc::clone(name), original);
+                }
+            } else if let Some(likely) = hidden_name(&copy.name, prefix, &listing) {
+                self.hidden.insert(Arc::clone(name), likely.into());
+            }
+        }
+
+        for (group, offsets) in commits {
+            let mut names = offsets.keys();
+            if names.any(|name| self.hidden.contains_key(&name.topic)) {
+                stats.denied.insert(Arc::clone(group));
+            }
+        }
+    }
+
+    /// The logs of those `copies` from which a commit may be carried. Call this after the read of
+    /// the commits: the owner of a copy can be down, or may not have noticed a difference yet.
+    #[truemirror_host::boxed]
+    pub(super) async fn equal_logs(
+        &mut self,
+        context: &MirrorContext,
+        opposite: &OppositeRecords,
+        copies: BTreeSet<TopicPartition>,
+        stats: &mut RoundStats,
+    ) -> LogsByCopy {
+        if copies.is_empty() {
+            return LogsByCopy::new();
+        }
+        let Some(clusters) = self.clusters(context) else {
+            return LogsByCopy::new();
+        };
+
+        let mut all_logs = self.read_logs(&clusters, opposite, copies, stats).await;
+        all_logs.retain(|name, logs| {
+            let hindrance = logs.hindrance();
+            if let Some(hindrance) = hindrance {
+                self.warn_once(context, name, hindrance);
+            }
+            hindrance.is_none()
+        });
+
+        let comparisons = all_logs.iter().filter_map(|(name, logs)| {
+            Some(Comparison {
+                original: log_at(&clusters.destination, &self.of(name)?),
+                copy: log_at(&clusters.source, name),
+                range: logs.copy.clone(),
+            })
+        });
+        let mut comparisons: Vec<Comparison> = comparisons.collect();
+        comparisons.sort_by_key(|comparison| !self.postponed.contains(&comparison.copy.partition));
+
+        self.postponed.clear();
+        for (name, mismatch) in compare_all(comparisons).await {
+            all_logs.remove(&name);
+            match mismatch {
+                Mismatch::Differs => self.warn_once(context, &name, Hindrance::Differs),
+                Mismatch::Unknown => {
+                    self.note_unread(&name, stats);
+                    self.postponed.insert(name);
+                }
+            }
+        }
+        all_logs
+    }
+
+    /// Leaves out a copy if either cluster has another topic under the name by now.
+    async fn read_logs(
+        &self,
+        clusters: &BySide<Cluster>,
+        opposite: &OppositeRecords,
+        copies: BTreeSet<TopicPartition>,
+        stats: &mut RoundStats,
+    ) -> LogsByCopy {
+        let originals: Vec<_> = copies.iter().filter_map(|name| self.of(name)).collect();
+        let topic = |name: &TopicPartition| Arc::clone(&name.topic);
+        let listings = tokio::try_join!(
+            list(&clusters.source, copies.iter().map(topic).collect()),
+            list(&clusters.destination, originals.iter().map(topic).collect()),
+        );
+        let (at_source, at_destination) = match listings {
+            Ok(listings) => listings,
+            Err(error) => {
+                stats.without_response("copies and their originals", &error);
+                return LogsByCopy::new();
+            }
+        };
+
+        // A copy grows behind its original, so this order never shows it ahead by mistake.
+        let limit = clusters.source.options().request_timeout;
+        let (copy_logs, _) = logs(&clusters.source, copies.clone(), limit).await;
+        let (original_logs, _) = logs(&clusters.destination, originals, limit).await;
+
+        let mut all_logs = LogsByCopy::new();
+        for name in copies {
+            let Some((record, original)) = opposite.copies.get(&name.topic).zip(self.of(&name))
+            else {
+                continue;
+            };
+            let are_same_topics = at_source.topic_id(&name.topic) == record.copy_id
+                && at_destination.topic_id(&original.topic) == record.original_id;
+            if !are_same_topics {
+                continue;
+            }
+
+            let Some((copy, original)) = copy_logs.get(&name).zip(original_logs.get(&original))
+            else {
+                self.note_unread(&name, stats);
+                continue;
+            };
+            let logs = CopyAndOriginal {
+                copy: copy.clone(),
+                original: original.clone(),
+                first_copied: record.first_offset(name.partition),
+            };
+            all_logs.insert(name, logs);
+        }
+        all_logs
+    }
+
+    fn note_unread(&self, copy: &TopicPartition, stats: &mut RoundStats) {
+        if let Some(original) = self.of(copy) {
+            let message = format!("{original} cannot be compared with its copy at the source");
+            stats.note_retriable(message);
+        }
+    }
+
+    fn warn_once(&mut self, context: &MirrorContext, copy: &TopicPartition, hindrance: Hindrance) {
+        let Some(original) = self.of(copy) else {
+            return;
+        };
+        if !self.warned.insert(Arc::clone(&copy.topic)) {
+            return;
+        }
+
+        let cause = match hindrance {
+            Hindrance::LateStart => "began late, and lacks its first records",
+            Hindrance::Differs => "differs from it",
+        };
+        warn!(
+            mirror = %context.mirror, topic = %original.topic, partition = original.partition,
+            "the source's copy of this topic {cause}, so truemirror does not carry the commits of \
+             its groups. Start a group that moves here with auto.offset.reset=earliest"
+        );
+    }
+}
+
+/// Asks for these topics, and forgets the others.
+async fn list(
+    cluster: &Cluster,
+    topics: BTreeSet<Arc<str>>,
+) -> Result<Arc<Metadata>, ClusterError> {
+    cluster.set_topics(topics.clone());
+    cluster.refresh(Topics::Named(Vec::from_iter(topics))).await
+}
+
+/// The possible name of the original of `copy` that the destination hides. Of several such names,
+/// the one behind the separator of this mirror's own `prefix` is the most likely.
+fn hidden_name<'n>(copy: &'n str, prefix: &str, listing: &Metadata) -> Option<&'n str> {
+    let is_hidden = |name: &&str| {
+        let topic = listing.topics.get(*name);
+        topic.is_some_and(|topic| topic.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    };
+    let separator = |name: &str| copy.strip_suffix(name)?.chars().last();
+    original_names(copy)
+        .filter(is_hidden)
+        .min_by_key(|name| separator(name) != prefix.chars().last())
+}
