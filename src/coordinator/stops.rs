@@ -1,11 +1,12 @@
-//! Reads the notes about the stops of a mirror. Must not judge them.
+//! Reads the stops of a mirror: their notes and their STOPPED partitions. Must not judge them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
+use truemirror_domain::state_topic::values::MirrorPartition;
 
 use super::model::ReadModel;
 
@@ -31,6 +32,15 @@ impl ReadModel {
         self.pick_stops(mirror, |note| {
             note.stop().filter(|stop| stop.result.is_none())
         })
+    }
+
+    /// The STOPPED partitions of a mirror.
+    #[doc(hidden)]
+    pub fn stopped_partitions(&self, mirror: &Arc<str>) -> Vec<MirrorPartition> {
+        let stopped = self.pick_partitions(mirror, |value| {
+            (value.state == PartitionState::Stopped).then_some(())
+        });
+        stopped.into_keys().collect()
     }
 
     fn pick_stops(

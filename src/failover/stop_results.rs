@@ -174,12 +174,9 @@ impl ResultJob {
 
         let mirror = &self.context.mirror;
         let model = self.context.states.model();
-        let keys = model.pick_partitions(mirror, |value| {
-            (value.state == PartitionState::Stopped).then_some(())
-        });
 
         let mut stopped = Stopped::new();
-        for key in keys.into_keys() {
+        for key in model.stopped_partitions(mirror) {
             let Some(stop) = stops.get(&key.partition.topic) else {
                 continue;
             };

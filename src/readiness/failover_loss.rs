@@ -9,6 +9,7 @@ use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::TopicMetadata;
+use truemirror_kafka::offsets::log_ends::whole_topics;
 
 use crate::clusters::{ClusterFacts, TopicEnds};
 use crate::loss::{Copies, Effort, LossMeter, Originals, read_copies, read_originals};
@@ -36,23 +37,6 @@ fn listed_partitions(facts: &ClusterFacts<'_>, topic: &Arc<str>) -> Vec<TopicPar
         .collect()
 }
 
-/// The ends of the topics whose partitions all have an end.
-fn whole_topics(
-    facts: &ClusterFacts<'_>,
-    topics: &[Arc<str>],
-    end_of: impl Fn(&TopicPartition) -> Option<i64>,
-) -> TopicEnds {
-    let ends_of = |topic: &Arc<str>| {
-        let partitions = listed_partitions(facts, topic);
-        let ends = partitions
-            .iter()
-            .map(|partition| Some((partition.partition, end_of(partition)?)));
-        let ends = ends.collect::<Option<_>>()?;
-        (!partitions.is_empty()).then(|| (Arc::clone(topic), ends))
-    };
-    topics.iter().filter_map(ends_of).collect()
-}
-
 impl MirrorView<'_> {
     pub(crate) async fn read_logs(&self, topics: &[Arc<str>]) -> BothLogs {
         let partitions_at = |facts| -> Vec<_> {
@@ -71,19 +55,19 @@ impl MirrorView<'_> {
     }
 
     /// Leaves out a topic unless all of its leaders have responded.
-    pub(crate) fn high_watermarks(
-        &self,
-        topics: &[Arc<str>],
-        logs: &BothLogs,
-    ) -> BySide<TopicEnds> {
-        BySide {
-            source: whole_topics(self.source, topics, |partition| {
-                Some(logs.originals.get(partition)?.high_watermark)
-            }),
-            destination: whole_topics(self.destination, topics, |partition| {
-                Some(*logs.copies.get(partition)?.end())
-            }),
+    pub(crate) fn high_watermarks(&self, logs: &BothLogs) -> BySide<TopicEnds> {
+        let mut ends = BySide::<TopicEnds>::default();
+        if let Some(listing) = &self.source.listing {
+            let originals = logs.originals.iter();
+            let offsets = originals.map(|(name, log)| (name.clone(), log.high_watermark));
+            ends.source = whole_topics(listing, offsets);
         }
+        if let Some(listing) = &self.destination.listing {
+            let copies = logs.copies.iter();
+            let offsets = copies.map(|(name, log)| (name.clone(), *log.end()));
+            ends.destination = whole_topics(listing, offsets);
+        }
+        ends
     }
 
     /// The loss in the topics that a failover would move.

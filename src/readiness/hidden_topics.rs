@@ -27,7 +27,7 @@ const PATTERNS_IN_SENTENCE: usize = 5;
 /// The answers of the source. A name without an answer is missing.
 type Answers = BTreeMap<Arc<str>, Visibility>;
 
-/// What the source lets truemirror know about its authorizer.
+/// Whether the source has an authorizer, with its ACLs if truemirror may read them.
 #[derive(Clone, Copy)]
 enum Authorizer<'a> {
     Absent,

@@ -62,7 +62,7 @@ impl MirrorView<'_> {
 
         let loss = if let Some(finding) = self.changed_prefix() {
             findings.push(finding);
-            Some(Loss::unknown(Unknown::OtherSource))
+            Some(Loss::unknown(Unknown::OtherPrefix))
         } else if self.other_source().is_some() {
             Some(Loss::unknown(Unknown::OtherSource))
         } else if self.destination.listing.is_none() {
@@ -220,7 +220,7 @@ impl MirrorView<'_> {
         let topics: Vec<_> = moving.iter().filter(needs_ends).cloned().collect();
         let logs = self.read_logs(&topics).await;
         let progress = CopyProgress {
-            ends: self.high_watermarks(&topics, &logs),
+            ends: self.high_watermarks(&logs),
             active_at_source: self.active_at_source,
         };
 

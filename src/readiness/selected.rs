@@ -100,9 +100,4 @@ impl SwitchVerdict {
             }
         }
     }
-
-    pub fn obstacles(&self) -> impl Iterator<Item = &Finding> {
-        let findings = self.findings.iter();
-        findings.filter(|finding| finding.severity == Severity::Obstacle)
-    }
 }

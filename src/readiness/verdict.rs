@@ -2,8 +2,9 @@
 //! `/api/v1/readiness`.
 
 use serde::{Deserialize, Serialize};
-use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::failover::loss::{Loss, UNNAMED_CLUSTERS, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::Grantee;
 
 /// What a finding means for a switch. The worst comes first.
@@ -75,6 +76,10 @@ impl Finding {
         self.code == code.name()
     }
 
+    pub fn is_obstacle(&self) -> bool {
+        self.severity == Severity::Obstacle
+    }
+
     /// True if the source has topics that no failover moves, and whose records nobody counts.
     pub fn leaves_topics_out(&self) -> bool {
         const CODES: [Code; 4] = [
@@ -133,15 +138,21 @@ pub struct LossReport {
     pub text: String,
 }
 
-impl From<Loss> for LossReport {
-    fn from(loss: Loss) -> Self {
+impl LossReport {
+    fn of(loss: Loss, clusters: BySide<&str>) -> Self {
         Self {
             least_records: loss.records().least,
             most_records: loss.records().most,
             most_seconds: loss.time().map(|time| time.as_secs_f64()),
-            unknown: loss.why_unknown().map(|reason| reason.to_string()),
-            text: loss.to_string(),
+            unknown: loss.why_unknown().map(|reason| reason.in_words(clusters)),
+            text: loss.in_words(clusters),
         }
+    }
+}
+
+impl From<Loss> for LossReport {
+    fn from(loss: Loss) -> Self {
+        Self::of(loss, UNNAMED_CLUSTERS)
     }
 }
 
@@ -170,14 +181,24 @@ pub struct Verdict {
 
 impl Verdict {
     pub(crate) fn set_loss(&mut self, loss: Loss) {
+        let clusters = BySide {
+            source: self.source.name.as_str(),
+            destination: self.destination.name.as_str(),
+        };
+        self.loss = Some(LossReport::of(loss, clusters));
         self.lag = loss.records().most;
-        self.loss = Some(loss.into());
     }
 
-    /// Turns a verdict that was made without the state topic into an obstacle.
-    pub fn set_states_unread(&mut self, text: String, remedy: &str) {
-        let obstacle = Finding::new(Severity::Obstacle, Code::StatesUnread, text, remedy);
-        self.findings.insert(0, obstacle);
+    /// Withdraws a verdict that was made without the state topic, because its findings and its loss
+    /// are those of a mirror without any state. Scripts know this obstacle as `not-checked`.
+    pub fn withdraw(&mut self, state_topic: &str) {
+        let text = format!(
+            "cannot read {state_topic} at {}, so the states of the topics are unknown",
+            self.destination.name
+        );
+        let remedy = "run truemirror check";
+        let obstacle = Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy);
+        self.findings = vec![obstacle];
 
         if self.loss.is_some() {
             self.set_loss(Loss::unknown(Unknown::StatesUnread));
@@ -254,6 +275,37 @@ mod tests {
             };
             assert_eq!(verdict.is_ready(), expected, "{severities:?}");
         }
+    }
+
+    #[test]
+    fn a_withdrawn_verdict_has_the_released_code_and_no_bound_of_its_loss() {
+        let mut verdict = Verdict {
+            findings: vec![Finding::new(Severity::Task, Code::NotCopied, "", "")],
+            ..Verdict::default()
+        };
+        verdict.set_loss(Loss::NONE);
+
+        verdict.withdraw("__mirror_state");
+
+        let codes: Vec<_> = verdict.findings.iter().map(|one| &one.code).collect();
+        assert_eq!(codes, ["not-checked"]);
+        assert!(!verdict.is_ready());
+        assert_eq!(verdict.lag, None);
+    }
+
+    #[test]
+    fn the_loss_of_another_source_names_both_clusters() {
+        let mut verdict = Verdict::default();
+        verdict.source.name = "eu".to_owned();
+        verdict.destination.name = "us".to_owned();
+
+        verdict.set_loss(Loss::unknown(Unknown::OtherSource));
+
+        assert_eq!(
+            verdict.loss.unwrap().text,
+            "an unknown number of records (eu is another cluster than the one that was copied to \
+             us)"
+        );
     }
 
     #[test]

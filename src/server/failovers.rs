@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use truemirror_domain::shard::Refusal;
-use truemirror_readiness::SwitchVerdict;
+use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
@@ -78,7 +78,7 @@ impl MirrorService {
         if request.ignore_rights {
             verdict.ignore_rights();
         }
-        if let Some(obstacle) = verdict.obstacles().next() {
+        if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_obstacle) {
             let message = format!(
                 "the switch is refused, and nothing was changed: {}; {}",
                 obstacle.text, obstacle.remedy

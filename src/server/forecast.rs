@@ -52,36 +52,42 @@ fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecas
         Ok(groups) => (groups, None),
         Err(reason) => (Vec::new(), Some(reason.into())),
     };
-    let partitions = forecast.partitions.into_iter();
+
+    // The response has no value for an unknown upper bound, and a command would overlook the
+    // missing entry of a new partition. Without any entry, each version calls the loss unknown.
+    let losses = forecast.partitions.into_iter();
+    let partitions: Option<Vec<_>> = losses
+        .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))
+        .collect();
+
     MirrorForecast {
         mirror_name,
-        partitions: partitions
-            .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))
-            .collect(),
+        partitions: partitions.unwrap_or_default(),
         groups: groups.into_iter().map(describe_repeat).collect(),
         groups_unknown,
         long_poll_ms: i64::try_from(forecast.long_poll.as_millis()).unwrap_or(i64::MAX),
     }
 }
 
-fn describe_loss(at_ms: i64, name: TopicPartition, loss: Uncopied) -> ForecastPartition {
+/// `None` if the loss has no upper bound.
+fn describe_loss(at_ms: i64, name: TopicPartition, loss: Uncopied) -> Option<ForecastPartition> {
     let transaction = |open: UncommittedTransaction| ForecastTransaction {
         producer_id: open.producer_id,
         start_offset: open.start_offset,
         records: open.records.unwrap_or(-1),
     };
-    ForecastPartition {
+    Some(ForecastPartition {
         topic_name: name.topic,
         partition_index: name.partition,
         least_records: loss.records.least,
-        most_records: loss.records.most.unwrap_or(i64::MAX),
+        most_records: loss.records.most?,
         waiting_ms: loss
             .waiting_since_ms
             .map_or(-1, |since_ms| at_ms.saturating_sub(since_ms).max(0)),
         transactions: loss
             .open
             .map(|open| open.into_iter().map(transaction).collect()),
-    }
+    })
 }
 
 fn describe_repeat(repeat: Repeat) -> ForecastGroup {
@@ -89,5 +95,39 @@ fn describe_repeat(repeat: Repeat) -> ForecastGroup {
         group_id: repeat.group,
         records: repeat.records,
         without_offset: repeat.without_offset,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use truemirror_domain::failover::forecast::Count;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_without_an_upper_bound_leaves_the_whole_loss_unknown() {
+        for (second, expected) in [(Count::up_to(5), vec![3, 5]), (Count::UNKNOWN, vec![])] {
+            let partitions = (0..).zip([Count::exactly(3), second]);
+            let partitions = partitions.map(|(index, records)| {
+                let loss = Uncopied {
+                    records,
+                    ..Uncopied::default()
+                };
+                (TopicPartition::new("orders", index), loss)
+            });
+            let forecast = Forecast {
+                at_ms: 0,
+                partitions: partitions.collect(),
+                groups: Ok(Vec::new()),
+                long_poll: Duration::ZERO,
+            };
+
+            let described = describe_forecast("east".into(), forecast).partitions;
+
+            let bounds: Vec<_> = described.iter().map(|loss| loss.most_records).collect();
+            assert_eq!(bounds, expected);
+        }
     }
 }

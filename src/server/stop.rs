@@ -249,13 +249,10 @@ impl MirrorService {
             is_for_all: is_for_all(&request.patterns),
         };
 
-        let model = self.states.model();
-        let stopped = model.pick_partitions(&request.mirror_name, |value| {
-            (value.state == PartitionState::Stopped).then_some(())
-        });
+        let stopped = self.states.model().stopped_partitions(&request.mirror_name);
         let facts = StopFacts {
             source_has_answered: matches!(listing, Listing::Topics(_)),
-            still_stopped: stopped.into_keys().map(|key| key.partition.topic).collect(),
+            still_stopped: stopped.into_iter().map(|key| key.partition.topic).collect(),
         };
 
         let mirror = Arc::clone(&request.mirror_name);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
 use truemirror_domain::failover::loss::{Loss, Unknown};
-use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::failover::observation::{Observation, Observations};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
@@ -69,7 +69,8 @@ pub(super) struct Losses<'f> {
 pub(super) struct Forecast {
     mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
-    refresh_interval: Duration,
+    /// `None` if the server has an older version.
+    refresh_interval: Option<Duration>,
     observations: Observations,
 }
 
@@ -104,26 +105,58 @@ pub(super) async fn fetch(
             patterns: selection.quoted_patterns(),
         });
     }
+
+    let refresh_interval = copies
+        .as_ref()
+        .and_then(DescribeCopiesResponse::refresh_interval);
+    let observations = match copies {
+        Some(copies) => copies.into_observations(),
+        None => observations_of_lags(&mirror, forecast.as_ref()),
+    };
     Ok(Forecast {
         mirror,
         forecast,
-        refresh_interval: copies.refresh_interval().unwrap_or_default(),
-        observations: copies.into_observations(),
+        refresh_interval,
+        observations,
     })
 }
 
-/// A process of an older version has no observations, so the time of a loss is unknown then.
+/// The ages of the copies as version 0.3.0 gives them: the lag of each partition, or the age of the
+/// records behind an open transaction, which this lag leaves out.
+fn observations_of_lags(
+    mirror: &DescribedMirror,
+    forecast: Option<&MirrorForecast>,
+) -> Observations {
+    let mut observations = Observations::new();
+    for topic in &mirror.topics {
+        for partition in &topic.partitions {
+            let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
+            let age = known_duration(partition.lag_ms);
+            observations.insert(name, Observation { age, stop: None });
+        }
+    }
+
+    for loss in forecast.iter().flat_map(|forecast| &forecast.partitions) {
+        let name = TopicPartition::of(&loss.topic_name, loss.partition_index);
+        let waiting = known_duration(loss.waiting_ms).unwrap_or_default();
+        if let Some(observation) = observations.get_mut(&name) {
+            observation.age = observation.age.map(|lag| lag.max(waiting));
+        }
+    }
+    observations
+}
+
+/// `None` if the process has an older version.
 async fn describe_copies(
     args: &ServerArgs,
     mirror: &str,
-) -> Result<DescribeCopiesResponse, OperateError> {
+) -> Result<Option<DescribeCopiesResponse>, OperateError> {
     let request = DescribeCopiesRequest {
         mirror_name: mirror.into(),
         is_forwarded: false,
     };
     let server = Server::connect(args).await?;
-    let response = server.call_if_known("forecast", &request).await?;
-    Ok(response.unwrap_or_default())
+    server.call_if_known("forecast", &request).await
 }
 
 /// The partitions of a forecast, without states.
@@ -205,8 +238,13 @@ impl Forecast {
         }
 
         let has_time = rows.iter().any(|row| row.loss.time().is_some());
+        let unlisted_time = if !is_listed && has_time {
+            self.refresh_interval
+        } else {
+            None
+        };
         Losses {
-            unlisted_time: (!is_listed && has_time).then_some(self.refresh_interval),
+            unlisted_time,
             uncounted: uncounted.into_iter().collect(),
             rows,
             forecast,
@@ -276,7 +314,7 @@ fn row<'f>(
 fn missing_records(loss: Option<&ForecastPartition>) -> Count {
     loss.map_or(Count::UNKNOWN, |loss| Count {
         least: loss.least_records,
-        most: (loss.most_records < i64::MAX).then_some(loss.most_records),
+        most: Some(loss.most_records),
     })
 }
 
@@ -529,7 +567,6 @@ impl Losses<'_> {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::failover::observation::Observation;
     use truemirror_wire::mirror_rpc::{ForecastGroup, ForecastTransaction, HeldConfig};
 
     use super::*;
@@ -724,6 +761,28 @@ mod tests {
             max_lag: Some(Duration::MAX),
         };
         assert!(losses.check_limits(&limits).is_err());
+    }
+
+    #[test]
+    fn the_lags_of_an_older_version_give_the_time_of_a_loss() {
+        let forecast = forecast();
+        for (lag_ms, seconds) in [(-1, None), (2_000, Some(60)), (70_000, Some(70))] {
+            let mut mirror = mirror();
+            for topic in &mut mirror.topics {
+                for partition in &mut topic.partitions {
+                    partition.lag_ms = lag_ms;
+                }
+            }
+
+            let observations = observations_of_lags(&mirror, Some(&forecast));
+            let losses = Losses {
+                rows: rows(&mirror, Some(&forecast), &observations, |_| true),
+                ..Losses::default()
+            };
+
+            let expected = seconds.map(Duration::from_secs);
+            assert_eq!(losses.total().time(), expected, "{lag_ms}");
+        }
     }
 
     #[test]

@@ -268,9 +268,7 @@ fn direction(verdict: &Verdict) -> String {
             format!("would lose {}: truemirror failover {flags}", loss.text)
         }
         Some(loss) => format!("would lose {}", loss.text),
-        None => {
-            "would lose an unknown number of records (the process has an older version)".to_owned()
-        }
+        None => loss_by_older_version(verdict),
     };
 
     format!(
@@ -280,9 +278,45 @@ fn direction(verdict: &Verdict) -> String {
     )
 }
 
+/// Version 0.3.0 sends only the distance of the log ends. It does not prove that the logs agree.
+fn loss_by_older_version(verdict: &Verdict) -> String {
+    if verdict.findings.iter().any(Finding::leaves_topics_out) {
+        return "would leave topics behind".to_owned();
+    }
+
+    match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
+        Some(lag) => format!(
+            "would lose {} by the ends of the logs (the process has an older version, which \
+             compares no records)",
+            counted(lag, "record")
+        ),
+        None => format!(
+            "would lose an unknown number of records: truemirror failover {}",
+            verdict.flags_for_all()
+        ),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lag_of_an_older_version_is_shown_as_its_loss() {
+        let undecided = Finding::new(Severity::Obstacle, Code::Undecided, "", "");
+        for (lag, findings, words) in [
+            (Some(7), vec![], "would lose 7 records by the ends"),
+            (Some(0), vec![undecided], "would leave topics behind"),
+            (None, vec![], "an unknown number of records: truemirror"),
+        ] {
+            let text = direction(&Verdict {
+                lag,
+                findings,
+                ..Verdict::default()
+            });
+            assert!(text.contains(words), "{text}");
+        }
+    }
 
     #[test]
     fn the_worst_finding_gives_the_exit_code_and_all_fit_on_a_screen() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_readiness::{Finding, Severity, SwitchVerdict};
+use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
@@ -181,8 +181,8 @@ impl SwitchCommand<'_> {
         findings: Vec<Finding>,
         is_source_active: bool,
     ) -> Result<bool, OperateError> {
-        let is_obstacle = |finding: &Finding| finding.severity == Severity::Obstacle;
-        let (obstacles, warnings): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_obstacle);
+        let (obstacles, warnings): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(Finding::is_obstacle);
         eprint(&findings::warnings(&warnings))?;
         if obstacles.is_empty() {
             return Ok(true);

@@ -15,7 +15,8 @@ use crate::types::{ProducerId, TopicPartition};
 pub struct Forecast {
     /// When it was made, in milliseconds since 1970.
     pub at_ms: i64,
-    /// The partitions that are not stopped. A partition whose logs are unknown has no entry here.
+    /// The partitions that are not stopped. A partition whose logs are unknown has no entry here,
+    /// unless it is so new that it has no state: then its entry has no upper bound.
     pub partitions: BTreeMap<TopicPartition, Uncopied>,
     /// The consumer groups that would read records again, or why they are unknown.
     pub groups: Result<Vec<Repeat>, String>,

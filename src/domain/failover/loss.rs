@@ -6,6 +6,13 @@ use std::iter::Sum;
 use std::time::Duration;
 
 use super::forecast::Count;
+use crate::side::BySide;
+
+/// The words for clusters whose names the caller does not know.
+pub const UNNAMED_CLUSTERS: BySide<&str> = BySide {
+    source: "the source",
+    destination: "the destination",
+};
 
 /// The records of the source that its copy lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +33,7 @@ pub enum Unknown {
     SourceSilent,
     DestinationSilent,
     OtherSource,
+    OtherPrefix,
     TopicsLeftOut,
     NoLeader,
     NotCopied,
@@ -92,6 +100,31 @@ impl Loss {
     pub fn is_within_time(self, limit: Duration) -> bool {
         self.time().is_some_and(|time| time <= limit)
     }
+
+    /// A phrase such as "at most 12 records from the last 2 s".
+    pub fn in_words(self, clusters: BySide<&str>) -> String {
+        let noun = |count| if count == 1 { "record" } else { "records" };
+        let mut words = match (self.records.least, self.records.most) {
+            (_, Some(0)) => return "no record".to_owned(),
+            (0, Some(most)) => format!("at most {most} {}", noun(most)),
+            (least, Some(most)) if least == most => format!("{most} {}", noun(most)),
+            (least, Some(most)) => format!("{least} to {most} records"),
+            (0, None) => "an unknown number of records".to_owned(),
+            (least, None) => format!("at least {least} {}", noun(least)),
+        };
+
+        if let Some((listed, longest)) = self.time.zip(self.time()) {
+            words.push_str(&format!(" from the last {}", rounded_up(listed)));
+            if longest > listed {
+                let longest = rounded_up(longest);
+                words.push_str(&format!(", or {longest} in new topics and partitions"));
+            }
+        }
+        if let Some(reason) = self.unknown {
+            words.push_str(&format!(" ({})", reason.in_words(clusters)));
+        }
+        words
+    }
 }
 
 impl Sum for Loss {
@@ -105,30 +138,9 @@ impl Sum for Loss {
     }
 }
 
-/// A phrase such as "at most 12 records from the last 2 s".
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = |count| if count == 1 { "record" } else { "records" };
-        match (self.records.least, self.records.most) {
-            (_, Some(0)) => return f.write_str("no record"),
-            (0, Some(most)) => write!(f, "at most {most} {}", noun(most))?,
-            (least, Some(most)) if least == most => write!(f, "{most} {}", noun(most))?,
-            (least, Some(most)) => write!(f, "{least} to {most} records")?,
-            (0, None) => f.write_str("an unknown number of records")?,
-            (least, None) => write!(f, "at least {least} {}", noun(least))?,
-        }
-
-        if let Some((listed, longest)) = self.time.zip(self.time()) {
-            write!(f, " from the last {}", rounded_up(listed))?;
-            if longest > listed {
-                let longest = rounded_up(longest);
-                write!(f, ", or {longest} in new topics and partitions")?;
-            }
-        }
-        match self.unknown {
-            Some(reason) => write!(f, " ({reason})"),
-            None => Ok(()),
-        }
+        f.write_str(&self.in_words(UNNAMED_CLUSTERS))
     }
 }
 
@@ -142,20 +154,27 @@ fn rounded_up(time: Duration) -> String {
     }
 }
 
-impl fmt::Display for Unknown {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl Unknown {
+    pub fn in_words(self, clusters: BySide<&str>) -> String {
+        let words = match self {
             Self::StatesUnread => "a state topic is not read to its end",
             Self::SourceSilent => "no answer from the source",
             Self::DestinationSilent => "no answer from the destination",
-            Self::OtherSource => "the source is not the one that was copied",
+            Self::OtherSource => {
+                return format!(
+                    "{} is another cluster than the one that was copied to {}",
+                    clusters.source, clusters.destination
+                );
+            }
+            Self::OtherPrefix => "the copies were begun with another topic prefix",
             Self::TopicsLeftOut => "the mirror does not copy all of its topics",
             Self::NoLeader => "no answer from the leader of a partition",
             Self::NotCopied => "the mirror was not copying a topic",
             Self::NotCompared => "a copy may differ from its source",
             Self::Unreported => "no report from the process that had a partition",
             Self::TooManyPartitions => "too many partitions for one result",
-        })
+        };
+        words.to_owned()
     }
 }
 

@@ -27,7 +27,8 @@ impl Draft<'_> {
     }
 
     /// Stops topics for an operator, and gives a note to each topic whose clients leave the source
-    /// by this stop. A repeated stop moves no client, so it keeps the result of the first.
+    /// by this stop. A repeated stop keeps the note of the first, unless clients of a pair may have
+    /// used the other cluster since then, as in a conflict.
     #[doc(hidden)]
     pub fn stop_noted_topics(
         &mut self,

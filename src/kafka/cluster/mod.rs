@@ -497,7 +497,7 @@ impl ClusterState {
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connection) => return Ok(connection),
-                // A broker that lives says more about the cluster than one that is down.
+                // A failed login shows that the cluster lives, so no later error replaces it.
                 Err(_) if last_error.as_deref().is_some_and(is_login_failure) => {}
                 Err(error) => last_error = Some(Box::new(error)),
             }

@@ -224,11 +224,21 @@ pub async fn topic_ends(
     }
     let responses = join_all(requests).await;
 
-    let mut ends_by_topic = BTreeMap::<Arc<str>, OffsetsByPartition>::new();
     let requested = leaders.into_values().flatten();
-    for ((name, _), result) in requested.zip(responses.into_iter().flatten()) {
+    let results = requested.zip(responses.into_iter().flatten());
+    let ends = results.filter_map(|((name, _), result)| result.ok().map(|[end]| (name, end)));
+    whole_topics(metadata, ends)
+}
+
+/// Groups offsets by topic. Leaves out a topic unless each of its partitions in `metadata` has one.
+pub fn whole_topics(
+    metadata: &Metadata,
+    offsets: impl Iterator<Item = (TopicPartition, i64)>,
+) -> BTreeMap<Arc<str>, OffsetsByPartition> {
+    let mut ends_by_topic = BTreeMap::<Arc<str>, OffsetsByPartition>::new();
+    for (name, offset) in offsets {
         let ends = ends_by_topic.entry(name.topic).or_default();
-        ends.extend(result.ok().map(|[end]| (name.partition, end)));
+        ends.insert(name.partition, offset);
     }
 
     ends_by_topic.retain(|name, ends| {

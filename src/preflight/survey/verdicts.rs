@@ -99,13 +99,7 @@ async fn of_mirror(
     .inspect(depth, time_limit, &Observations::new())
     .await;
     if is_unread && let Some(own) = verdicts.first_mut() {
-        let text = format!(
-            "cannot read {topic} at {}, so the states of the topics are unknown",
-            own.destination.name
-        );
-        // The other findings would be about a mirror without any state.
-        own.findings.clear();
-        own.set_states_unread(text, "run truemirror check");
+        own.withdraw(topic);
     }
 
     tokio::join!(source.close(), destination.close());

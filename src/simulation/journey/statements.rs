@@ -110,7 +110,7 @@ fn records_in_words(words: &[&str]) -> StatedLoss {
     }
 }
 
-/// What a stop with [`WAITING_STOP`] says at its end.
+/// The result that a stop with [`WAITING_STOP`] prints as JSON.
 #[derive(Debug)]
 pub(super) struct StopReport {
     pub(super) source_answered: Option<bool>,

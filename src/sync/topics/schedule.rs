@@ -119,7 +119,7 @@ impl Publication {
     }
 }
 
-/// What a process knows about its mirror's source before a listing.
+/// The earlier contacts with the source, which decide how long its next listing may take.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SourceKnowledge {
     /// Every topic was listed once, if only at the destination.

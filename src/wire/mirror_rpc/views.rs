@@ -307,6 +307,7 @@ wire_struct! {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
         /// Its partitions. Leaves out stopped partitions, and partitions whose logs are not known.
+        /// Empty if such a partition is so new that no process describes it.
         partitions: Vec<ForecastPartition> [0..],
         /// The consumer groups that would read records again.
         groups: Vec<ForecastGroup> [0..],

@@ -61,8 +61,7 @@ impl<'a> Client<'a> {
                 .map(|operation| self.judge_use(topics, &run, &rights, operation, tally));
 
             // One finding about a topic is enough.
-            let is_safe = |outcome: &Outcome| matches!(outcome, Outcome::Unused | Outcome::Kept);
-            if outcomes.iter().all(is_safe)
+            if outcomes.into_iter().all(Outcome::is_safe)
                 && !rights.is_like_everybody()
                 && let Some(operation) = rights.first_loss(&OTHERS_ON_TOPIC)
             {

@@ -37,6 +37,13 @@ pub(super) enum Outcome {
     Refused,
 }
 
+impl Outcome {
+    /// True if a switch takes the operation from no client.
+    pub(super) const fn is_safe(self) -> bool {
+        matches!(self, Self::Unused | Self::Kept)
+    }
+}
+
 pub(super) struct BothRights<'a> {
     principal: &'a str,
     rights: BySide<Rights<'a>>,
@@ -81,9 +88,8 @@ impl<'a> BothRights<'a> {
 
     /// The first of these operations that the principal may lose.
     pub(super) fn first_loss(&self, operations: &[Operation]) -> Option<Operation> {
-        let is_safe =
-            |operation| matches!(self.outcome(operation), Outcome::Unused | Outcome::Kept);
-        operations.iter().copied().find(|one| !is_safe(*one))
+        let mut operations = operations.iter().copied();
+        operations.find(|operation| !self.outcome(*operation).is_safe())
     }
 
     /// True if the destination allows the operation to the principal, whatever the source does.

@@ -25,8 +25,9 @@ pub(crate) struct HeldUpLogins {
 }
 
 impl HeldUpLogins {
-    /// Only a login shows the id of a cluster, so the broker may belong to another one. It counts
-    /// all the same: a cluster is dead only by good evidence.
+    /// Only a login shows the id of a cluster, so the broker may belong to another one. Its
+    /// answer still counts as a sign of life, because a stop gives up the last records of a source
+    /// that it takes for dead.
     pub(super) fn note(&self, login: HeldUpLogin) {
         self.sign_of_life.note(login.answered_at);
         *self.lock() = Some(login);

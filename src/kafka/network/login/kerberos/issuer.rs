@@ -20,7 +20,7 @@ pub(super) struct Issuer {
     granting: tokio::sync::Mutex<KeptTicket>,
 }
 
-/// What a request for a ticket needs from files.
+/// The key from the keytab, with its principal and the KDCs of its realm.
 struct Credentials {
     /// The principal without its realm.
     name: String,
