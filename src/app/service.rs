@@ -10,9 +10,11 @@ use futures::future::BoxFuture;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::BrokerId;
+use truemirror_failover::application_signs::read_signs;
 use truemirror_failover::epochs;
 use truemirror_kafka::membership::Identity;
 use truemirror_readiness::{Depth, Report};
@@ -108,6 +110,11 @@ impl Sources for View {
             };
             DescribeCopiesResponse::of(observations, refresh_interval)
         })
+    }
+
+    fn signs(&self, mirror: &str) -> Option<BoxFuture<'static, Signs>> {
+        let destination = self.mirror(mirror)?.lister.context.destination;
+        Some(async move { read_signs(&destination).await }.boxed())
     }
 
     fn blocked_stop(&self, mirror: &str) -> Option<String> {

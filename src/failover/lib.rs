@@ -2,6 +2,7 @@
 //! write fence, leader epochs and the watch for forgotten producers. Must not stop a partition: its
 //! owner does.
 
+pub mod application_signs;
 pub mod epochs;
 pub mod forecast;
 pub mod listing;

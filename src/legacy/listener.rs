@@ -111,5 +111,6 @@ impl Service for MirrorService {
         abandon_source: rpc::AbandonSourceRequest => rpc::AbandonSourceResponse;
         describe_stops: rpc::DescribeStopsRequest => rpc::DescribeStopsResponse;
         describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
+        describe_signs: rpc::DescribeSignsRequest => rpc::DescribeSignsResponse;
     }
 }

@@ -13,14 +13,14 @@ use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
-    DescribeReadinessRequest, DescribeReadinessResponse, DescribeStopsRequest,
-    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror,
-    MirrorResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
-    ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
-    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
-    WriteMirrorStatesTopicResult,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
+    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, ListClusterMirrorsRequest,
+    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
 
 use super::call_error::{CallError, topic_response};
@@ -84,6 +84,14 @@ impl Service for MirrorService {
         match &self.sources {
             Some(sources) => sources.describe_copies(request).await,
             None => DescribeCopiesResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        }
+    }
+
+    async fn describe_signs(&self, request: DescribeSignsRequest) -> DescribeSignsResponse {
+        let sources = self.sources.as_ref();
+        match sources.and_then(|sources| sources.signs(&request.mirror_name)) {
+            Some(signs) => DescribeSignsResponse::of(signs.await),
+            None => DescribeSignsResponse::default(),
         }
     }
 

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use truemirror_config::TopicFilter;
 use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
 use truemirror_readiness::Report;
@@ -32,6 +33,10 @@ pub trait Sources: Send + Sync {
         &self,
         request: DescribeCopiesRequest,
     ) -> BoxFuture<'static, DescribeCopiesResponse>;
+
+    /// Looks at the destination for signs of positions outside Kafka, within a second; `None` if
+    /// this process does not have the mirror.
+    fn signs(&self, mirror: &str) -> Option<BoxFuture<'static, Signs>>;
 
     /// Why a stop of the mirror could not end now.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;

@@ -6,13 +6,14 @@ use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
-    DescribeReadinessRequest, DescribeReadinessResponse, DescribeStopsRequest,
-    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
-    ReadMirrorStatesResponse, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    WriteMirrorStatesRequest, WriteMirrorStatesResponse,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
+    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, ListClusterMirrorsRequest,
+    ListClusterMirrorsResponse, MirrorResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
+    ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
+    StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
+    WriteMirrorStatesResponse,
 };
 
 /// Declares the trait, and the list of all calls, in one place.
@@ -84,6 +85,7 @@ services! {
         abandon_source: AbandonSourceRequest => AbandonSourceResponse;
         describe_stops: DescribeStopsRequest => DescribeStopsResponse;
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
+        describe_signs: DescribeSignsRequest => DescribeSignsResponse;
     }
 }
 

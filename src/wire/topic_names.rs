@@ -99,6 +99,7 @@ untranslated! {
     mirror_rpc::DescribeClusterMirrorsRequest,
     mirror_rpc::DescribeCopiesRequest,
     mirror_rpc::DescribeReadinessRequest,
+    mirror_rpc::DescribeSignsRequest,
     mirror_rpc::DescribeStopsRequest,
     mirror_rpc::ListClusterMirrorsRequest,
     mirror_rpc::PauseMirrorTopicsRequest,

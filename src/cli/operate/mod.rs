@@ -15,6 +15,7 @@ mod json;
 mod list;
 mod members;
 mod messages;
+mod outside_positions;
 mod removals;
 pub(crate) mod route;
 mod server;

@@ -19,6 +19,7 @@ use super::change::{Change, TopicCommand};
 use super::console::{Output, confirm, eprint, print};
 use super::findings::{Haste, StopVerdict};
 use super::forecast::{self, LimitArgs, halted};
+use super::outside_positions::SignSearch;
 use super::server::{OperateError, Server, ServerArgs};
 use super::stop_result::{DEAD_SOURCE, Results};
 use super::target::Target;
@@ -83,6 +84,22 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
         return Err(OperateError::NoConsent);
     }
 
+    // Clients wait for the stop, so the search runs beside it and ends with it.
+    let search = SignSearch::default();
+    tokio::select! {
+        biased;
+        exit_code = Box::pin(stop_and_report(&command, flags, &search)) => exit_code,
+        never = Box::pin(search.run(command.server, command.mirror)), if !command.dry_run => {
+            match never {}
+        }
+    }
+}
+
+async fn stop_and_report(
+    command: &TopicCommand<'_>,
+    flags: &StopFlags,
+    search: &SignSearch,
+) -> Result<u8, OperateError> {
     let limits = &flags.limits;
     let haste = if has_limit(limits) {
         Haste::Thorough
@@ -111,10 +128,11 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
 
     let mut exit_code = exit::DONE;
     if flags.wait {
-        exit_code = Box::pin(command.wait(&stopping, flags)).await?;
+        exit_code = Box::pin(command.wait(&stopping, flags, search)).await?;
     } else if !stopping.topics.is_empty() {
         stopping.warn_of_silent_source()?;
         eprint(NO_RESULT)?;
+        eprint(&search.positions(&stopping.topics).text(&[]))?;
     }
 
     if verdict.losses.iter().any(|loss| !loss.topics.is_empty()) {
@@ -273,7 +291,12 @@ impl TopicCommand<'_> {
     }
 
     /// Waits until the topics are writable, prints the result, and returns the exit code.
-    async fn wait(&self, stopping: &Stopping, flags: &StopFlags) -> Result<u8, OperateError> {
+    async fn wait(
+        &self,
+        stopping: &Stopping,
+        flags: &StopFlags,
+        search: &SignSearch,
+    ) -> Result<u8, OperateError> {
         let topics = &stopping.topics;
         let is_writable = !topics.is_empty() && self.until_writable(topics, flags).await?;
 
@@ -287,8 +310,14 @@ impl TopicCommand<'_> {
         if results.source().is_none() {
             stopping.warn_of_silent_source()?;
         }
+
+        let positions = search.positions(topics);
+        if !topics.is_empty() {
+            eprint(&positions.text(&results.copy_ends()))?;
+        }
         if flags.json {
-            print(&(to_json(&results.json(self.mirror, is_writable)) + "\n"))?;
+            let json = results.json(self.mirror, is_writable, positions);
+            print(&(to_json(&json) + "\n"))?;
         }
 
         if !is_writable {

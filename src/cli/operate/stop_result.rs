@@ -11,16 +11,19 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::state_topic::stop::{Ending, SourceAtEnd, StopResult, StoppedPartition};
+use truemirror_domain::topics::applications::application_of;
 use truemirror_readiness::LossReport;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeStopsRequest;
 
+use super::outside_positions::Positions;
 use super::server::{OperateError, Server, ServerArgs};
 
 pub(super) const DEAD_SOURCE: &str = "\
     WARNING: the source does not answer. The copy can lack its newest records, partitions and \
-    topics, and can have a transaction in only some of its partitions. Groups read some records \
-    again, and new groups have no offsets. Check the results of exactly-once applications.\n";
+    topics, and can have a transaction in only some of its partitions. Groups repeat the work \
+    since their copied commits, and new groups have no offsets. Check the results of exactly-once \
+    applications.\n";
 
 /// The coordinator records a result within seconds of the stop.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -53,6 +56,7 @@ pub(super) struct ResultJson<'r> {
     source_answered: Option<bool>,
     loss: LossReport,
     partitions: Vec<PartitionJson<'r>>,
+    outside_positions: Positions,
 }
 
 #[derive(Serialize)]
@@ -212,6 +216,20 @@ impl Results {
         text
     }
 
+    /// The end of each copy in words. No remedy needs the ends of an application's internal topics.
+    pub(super) fn copy_ends(&self) -> Vec<String> {
+        let mut ends = Vec::new();
+        for partition in self.partitions() {
+            if application_of(partition.topic).is_none() {
+                ends.push(format!(
+                    "{}-{} offset {}",
+                    partition.topic, partition.index, partition.stopped.end_offset
+                ));
+            }
+        }
+        ends
+    }
+
     /// Says why the copies count as incomplete: they lack more decided records than `max_loss`.
     pub(super) fn owed_above(&self, max_loss: Option<u64>) -> Option<String> {
         let owed = self.topics.values().map(StopResult::owed_records);
@@ -225,7 +243,12 @@ impl Results {
         })
     }
 
-    pub(super) fn json<'r>(&'r self, mirror: &'r str, writable: bool) -> ResultJson<'r> {
+    pub(super) fn json<'r>(
+        &'r self,
+        mirror: &'r str,
+        writable: bool,
+        outside_positions: Positions,
+    ) -> ResultJson<'r> {
         let partitions = self.partitions().map(|partition| PartitionJson {
             topic: partition.topic,
             partition: partition.index,
@@ -241,6 +264,7 @@ impl Results {
             source_answered: self.source().map(|source| source != SourceAtEnd::Silent),
             loss: self.loss().into(),
             partitions: partitions.collect(),
+            outside_positions,
         }
     }
 }

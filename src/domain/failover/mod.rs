@@ -8,6 +8,7 @@ pub mod forecast;
 pub mod forgotten_producers;
 pub mod loss;
 pub mod observation;
+pub mod outside_positions;
 pub mod rights;
 pub mod source_liveness;
 pub mod stop_result;

@@ -80,8 +80,8 @@ pub enum Listing {
     Unsupported,
 }
 
-/// The transactional ids of those producers that a broker names. A broker names only ids on which
-/// we have the right Describe.
+/// The transactional ids of those producers that a broker names, or of all if `producers` is empty.
+/// A broker names only ids on which we have the right Describe.
 pub async fn transactional_ids(
     cluster: &Cluster,
     producers: &[ProducerId],

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::failover::observation::{Observation, Observations};
+use truemirror_domain::failover::outside_positions::{OutsidePosition, Signs};
 use truemirror_domain::types::TopicPartition;
 
 use crate::error_code::ErrorCode;
@@ -159,5 +160,56 @@ impl DescribeCopiesResponse {
             (name, observation)
         });
         partitions.collect()
+    }
+}
+
+wire_api! {
+    "DescribeSigns" key 10005, versions 0..=0, flexible from 0:
+    DescribeSignsRequest => DescribeSignsResponse
+}
+
+wire_struct! {
+    /// Requests the signs at a mirror's destination of applications with positions outside Kafka.
+    pub struct DescribeSignsRequest {
+        mirror_name: Arc<str> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribeSignsResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        signs: Vec<DescribedSign> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribedSign {
+        /// The name of an [`OutsidePosition`].
+        position: Arc<str> [0..],
+        /// A group or a transactional id, in words.
+        sign: Arc<str> [0..],
+    }
+}
+
+impl DescribeSignsResponse {
+    pub fn of(signs: Signs) -> Self {
+        let signs = signs.into_iter().map(|(position, sign)| DescribedSign {
+            position: position.name().into(),
+            sign: sign.into(),
+        });
+        Self {
+            signs: signs.collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Leaves out the positions that only a newer version knows.
+    pub fn into_signs(self) -> Signs {
+        let signs = self.signs.into_iter().filter_map(|described| {
+            let position = OutsidePosition::of_name(&described.position)?;
+            Some((position, described.sign.to_string()))
+        });
+        signs.collect()
     }
 }

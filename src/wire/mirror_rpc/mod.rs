@@ -86,4 +86,5 @@ mirror_responses! {
     AbandonSourceResponse
     DescribeStopsResponse
     DescribeCopiesResponse
+    DescribeSignsResponse
 }

@@ -10,10 +10,11 @@ use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest};
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use crate::support::daemon::Daemon;
+use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, operate, text, topic_command};
 use crate::support::pairs::proxied_pair;
-use crate::support::producer::records;
+use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::FETCH;
 use crate::support::steps::{arrives, end_of, produce, restart, start, wait_in};
@@ -186,4 +187,33 @@ async fn the_daemon_refuses_a_switch_by_its_own_verdict_and_a_limit_refuses_a_st
         shown.contains("is paused") && shown.contains("would lose at most 5 records"),
         "{shown}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_names_positions_outside_kafka_by_groups_and_transactional_ids() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("lines");
+    let sink_group = format!("connect-{topic}");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    commit(source, &sink_group, &[(&topic, 0, 3)], "").await;
+
+    let of_flink = ProducerOptions::default().transactional(&format!("{topic}-0-1"));
+    let _sink = Producer::new(&destination.direct_bootstrap(), &of_flink).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    wait_offset(destination, &sink_group, &topic, 3).await;
+
+    // A stop does not wait for the signs, so a busy broker can be too late for one command.
+    let arguments = [
+        "stop", "--mirror", "test", "--topics", &topic, "--yes", "--wait",
+    ];
+    let end = format!("The copies end at: {topic}-0 offset 5");
+    poll_until("the stop has seen both signs", async || {
+        let said = text(&operate(&mut daemon, &arguments).await.stderr);
+        let parts = ["(seen: group ", "(seen: transactional.id ", &end];
+        let has_all = parts.iter().all(|part| said.contains(part));
+        has_all.then_some(()).ok_or(said)
+    })
+    .await;
 }

@@ -36,6 +36,8 @@ struct Script {
     loading: usize,
     /// The process says that it has not read the state topic to its end.
     is_reading_states: bool,
+    /// The search for signs of applications never ends.
+    is_search_stuck: bool,
     asked: Vec<String>,
 }
 
@@ -147,6 +149,13 @@ impl Service for Scripted {
                 .into(),
             ..DescribeReadinessResponse::default()
         }
+    }
+
+    async fn describe_signs(&self, _: DescribeSignsRequest) -> DescribeSignsResponse {
+        if self.0.lock().unwrap().is_search_stuck {
+            std::future::pending::<()>().await;
+        }
+        DescribeSignsResponse::refused(ErrorCode::UNKNOWN_SERVER_ERROR, None)
     }
 
     async fn read_mirror_states(&self, _: ReadMirrorStatesRequest) -> ReadMirrorStatesResponse {
@@ -807,6 +816,25 @@ async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_
         assert_eq!(outcome.code, code, "{outcome:?}");
         let printed = outcome.stdout + &outcome.stderr;
         assert!(printed.contains(words), "{printed}");
+    }
+}
+
+#[tokio::test]
+async fn stop_names_a_state_directory_although_the_search_for_signs_fails_or_hangs() {
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().describe.mirrors = vec![mirror("east", vec![])];
+
+    for is_search_stuck in [false, true] {
+        service.0.lock().unwrap().is_search_stuck = is_search_stuck;
+        let arguments = "stop --mirror east --topics bank-changelog --yes --json --timeout 1h";
+        let outcome = run(server, arguments).await;
+
+        assert_eq!(outcome.code, 0, "{outcome:?}");
+        assert!(outcome.stderr.contains("state.dir"), "{outcome:?}");
+        let result: Value = serde_json::from_str(&outcome.stdout).unwrap();
+        let seen = &result["outside_positions"]["seen"];
+        assert_eq!(seen[0]["code"], "streams-state-directory", "{result}");
     }
 }
 

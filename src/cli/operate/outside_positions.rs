@@ -1,0 +1,205 @@
+//! The last lines of a stop: the positions outside Kafka of which there are signs, each with its
+//! remedy. Must not delay a stop, nor make it fail.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
+
+use serde::Serialize;
+use truemirror_domain::failover::outside_positions::{OutsidePosition, Signs};
+use truemirror_terminal::output::abridged;
+use truemirror_wire::mirror_rpc::DescribeSignsRequest;
+
+use super::server::{Server, ServerArgs};
+
+const MANUAL: &str = "docs/reference/clients.md#positions-outside-kafka";
+
+/// The most partitions whose ends the text names.
+const NAMED_ENDS: usize = 20;
+
+/// The signs that a process finds at the destination while the stop runs.
+#[derive(Debug, Default)]
+pub(super) struct SignSearch {
+    found: OnceLock<Signs>,
+}
+
+impl SignSearch {
+    /// Asks the process, and never ends. The caller drops this future when its stop is done.
+    pub(super) async fn run(&self, listener: &ServerArgs, mirror: &str) -> Infallible {
+        if let Some(signs) = request_signs(listener, mirror).await {
+            self.found.get_or_init(|| signs);
+        }
+        pending().await
+    }
+
+    /// The positions by the signs that have arrived so far, and by the names of the stopped topics.
+    pub(super) fn positions(&self, topics: &[Arc<str>]) -> Positions {
+        let mut signs = self.found.get().cloned().unwrap_or_default();
+
+        // A stopped topic is the better sign: a group may belong to other topics.
+        for topic in topics {
+            if let Some(position) = OutsidePosition::of_topic(topic) {
+                signs.insert(position, format!("topic {topic}"));
+            }
+        }
+
+        let seen = signs.into_iter();
+        Positions {
+            seen: seen
+                .map(|(position, sign)| SeenPosition::new(position, sign))
+                .collect(),
+            manual: MANUAL,
+        }
+    }
+}
+
+/// `None` after any failure. The stop reports a process that does not serve it.
+async fn request_signs(listener: &ServerArgs, mirror: &str) -> Option<Signs> {
+    let request = DescribeSignsRequest {
+        mirror_name: mirror.into(),
+    };
+    let server = Server::connect(listener).await.ok()?;
+    let response = server.call_if_known("signs", &request).await.ok()??;
+    Some(response.into_signs())
+}
+
+/// The positions of one stop, as its JSON has them.
+#[derive(Debug, Serialize)]
+pub(super) struct Positions {
+    seen: Vec<SeenPosition>,
+    /// The page about all positions, also those without a sign.
+    manual: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+struct SeenPosition {
+    code: &'static str,
+    sign: String,
+    text: &'static str,
+    remedy: &'static str,
+}
+
+impl SeenPosition {
+    const fn new(position: OutsidePosition, sign: String) -> Self {
+        Self {
+            code: position.name(),
+            sign,
+            text: harm(position),
+            remedy: remedy(position),
+        }
+    }
+}
+
+impl Positions {
+    /// `copy_ends` has a phrase for each partition whose end the command knows.
+    pub(super) fn text(&self, copy_ends: &[String]) -> String {
+        let mut lines = Vec::new();
+        for seen in &self.seen {
+            lines.push(format!(
+                "WARNING: {} (seen: {}); {}",
+                seen.text, seen.sign, seen.remedy
+            ));
+            if seen.code == OutsidePosition::ConnectOffsets.name() {
+                lines.push(ends_line(copy_ends));
+            }
+        }
+
+        lines.push(format!(
+            "truemirror cannot see every application that keeps a position outside Kafka. Such an \
+             application can skip records after a restart, so first read {MANUAL}"
+        ));
+        lines.join("\n") + "\n"
+    }
+}
+
+fn ends_line(copy_ends: &[String]) -> String {
+    match copy_ends.len() {
+        0 => "  To get the end of each copy, repeat this command with --json.".to_owned(),
+        1..=NAMED_ENDS => format!("  The copies end at: {}", copy_ends.join(", ")),
+        _ => format!(
+            "  The copies end at: {}; repeat the command with --json to see all",
+            abridged(copy_ends, NAMED_ENDS)
+        ),
+    }
+}
+
+const fn harm(position: OutsidePosition) -> &'static str {
+    match position {
+        OutsidePosition::StreamsState => {
+            "a state directory of Kafka Streams can be ahead of the copied changelog, and then \
+             gives wrong results, also after a later switch"
+        }
+        OutsidePosition::FlinkCheckpoint => {
+            "a checkpoint of Flink can be ahead of the copies, and its exactly-once sink does not \
+             start at another cluster"
+        }
+        OutsidePosition::ConnectOffsets => {
+            "the offsets of a source connector of Kafka Connect can be ahead of the copy of its \
+             topic, which then never gets the records in between"
+        }
+        OutsidePosition::SchemaIds => {
+            "a schema registry gives the ids of schemas that the copy lacks to other schemas"
+        }
+    }
+}
+
+const fn remedy(position: OutsidePosition) -> &'static str {
+    match position {
+        OutsidePosition::StreamsState => {
+            "empty the state.dir of each instance that has used the source, before it starts again \
+             at either cluster"
+        }
+        OutsidePosition::FlinkCheckpoint => {
+            "give source and sink a new uid and the sink a new transactional prefix, start the \
+             source at its committed offsets, and restore with \
+             execution.state-recovery.ignore-unclaimed-state=true"
+        }
+        OutsidePosition::ConnectOffsets => {
+            "stop the connector, set its offsets back to the last record in front of the end of \
+             the copy (PATCH /connectors/NAME/offsets), and resume it"
+        }
+        OutsidePosition::SchemaIds => {
+            "before the registry takes new schemas, write a schema with a much higher id to its \
+             topic"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(topics: &[&str], copy_ends: &[String]) -> String {
+        let topics: Vec<_> = topics.iter().copied().map(Arc::from).collect();
+        SignSearch::default().positions(&topics).text(copy_ends)
+    }
+
+    #[test]
+    fn only_positions_with_a_sign_are_named_and_the_manual_always_is() {
+        for (topics, warnings) in [
+            (&["orders"][..], 0),
+            (&["a-changelog", "a-repartition"], 1),
+            (&["a-changelog", "_schemas"], 2),
+        ] {
+            let text = text(topics, &[]);
+
+            assert_eq!(text.matches("WARNING").count(), warnings, "{text}");
+            assert_eq!(text.contains("state.dir"), warnings > 0, "{text}");
+            assert!(text.contains(MANUAL) && !text.contains("Flink"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_remedy_for_connect_has_the_ends_of_the_copies_or_the_way_to_them() {
+        for (partitions, expected) in [
+            (0, "repeat this command with --json."),
+            (2, "end at: lines-0 offset 7, lines-1 offset 7\n"),
+            (23, "and 3 more; repeat the command with --json"),
+        ] {
+            let ends = (0..partitions).map(|index| format!("lines-{index} offset 7"));
+            let text = text(&["connect-offsets"], &ends.collect::<Vec<_>>());
+
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}

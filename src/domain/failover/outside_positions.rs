@@ -1,0 +1,143 @@
+//! Recognises applications that keep a position outside the commits of their groups. No mirror can
+//! keep such a position in step with the copied records. Must not word the remedies.
+
+use std::collections::BTreeMap;
+
+use crate::topics::applications::{Application, application_of};
+
+/// A position that can be ahead of the copies after a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OutsidePosition {
+    StreamsState,
+    FlinkCheckpoint,
+    ConnectOffsets,
+    SchemaIds,
+}
+
+/// For each position with a sign, one topic, group or transactional id in words.
+pub type Signs = BTreeMap<OutsidePosition, String>;
+
+/// A group as its coordinator lists it. A group that only has copied commits has no protocol type.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupListing<'a> {
+    pub id: &'a str,
+    pub protocol_type: &'a str,
+    pub group_type: &'a str,
+}
+
+impl OutsidePosition {
+    pub const ALL: [Self; 4] = [
+        Self::StreamsState,
+        Self::FlinkCheckpoint,
+        Self::ConnectOffsets,
+        Self::SchemaIds,
+    ];
+
+    /// The stable name, in JSON and in the response of a process.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::StreamsState => "streams-state-directory",
+            Self::FlinkCheckpoint => "flink-checkpoint",
+            Self::ConnectOffsets => "connect-source-offsets",
+            Self::SchemaIds => "schema-ids",
+        }
+    }
+
+    pub fn of_name(name: &str) -> Option<Self> {
+        let mut positions = Self::ALL.into_iter();
+        positions.find(|position| position.name() == name)
+    }
+
+    pub fn of_topic(topic: &str) -> Option<Self> {
+        match application_of(topic) {
+            Some(Application::Streams) => Some(Self::StreamsState),
+            Some(Application::Connect) => Some(Self::ConnectOffsets),
+            Some(Application::SchemaRegistry) => Some(Self::SchemaIds),
+            None => mentions_flink(topic).then_some(Self::FlinkCheckpoint),
+        }
+    }
+
+    /// Connect names the group of each sink `connect-` and the name of the connector.
+    pub fn of_group(group: GroupListing<'_>) -> Option<Self> {
+        if group.group_type.eq_ignore_ascii_case("streams") {
+            Some(Self::StreamsState)
+        } else if group.protocol_type == "connect" || group.id.starts_with("connect-") {
+            Some(Self::ConnectOffsets)
+        } else if group.protocol_type == "sr" {
+            Some(Self::SchemaIds)
+        } else {
+            mentions_flink(group.id).then_some(Self::FlinkCheckpoint)
+        }
+    }
+
+    /// Flink's sink appends its subtask and a counter to a prefix, and each sink has the subtask 0.
+    /// The leader of a Connect cluster writes with the id `connect-cluster-` and its group.
+    pub fn of_transactional_id(id: &str) -> Option<Self> {
+        let is_of_first_subtask = id
+            .rsplit_once("-0-")
+            .is_some_and(|(_, counter)| counter.parse::<u64>().is_ok());
+
+        if id.starts_with("connect-cluster-") {
+            Some(Self::ConnectOffsets)
+        } else {
+            (is_of_first_subtask || mentions_flink(id)).then_some(Self::FlinkCheckpoint)
+        }
+    }
+}
+
+/// Flink has no internal topics and leaves the names of its groups to the user.
+fn mentions_flink(name: &str) -> bool {
+    let mut words = name.split(|c: char| !c.is_ascii_alphabetic());
+    words.any(|word| word.eq_ignore_ascii_case("flink"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::OutsidePosition::{ConnectOffsets, FlinkCheckpoint, SchemaIds, StreamsState};
+    use super::*;
+
+    #[test]
+    fn a_topic_is_a_sign_by_its_name() {
+        for (topic, expected) in [
+            ("bank-sums-changelog", Some(StreamsState)),
+            ("connect-offsets", Some(ConnectOffsets)),
+            ("_schemas", Some(SchemaIds)),
+            ("orders.Flink_out", Some(FlinkCheckpoint)),
+            ("selflinks", None),
+        ] {
+            assert_eq!(OutsidePosition::of_topic(topic), expected, "{topic}");
+        }
+    }
+
+    #[test]
+    fn a_group_is_a_sign_by_its_type_or_its_name() {
+        for (id, protocol_type, group_type, expected) in [
+            ("bank", "streams", "Streams", Some(StreamsState)),
+            ("workers", "connect", "classic", Some(ConnectOffsets)),
+            ("connect-archive", "", "classic", Some(ConnectOffsets)),
+            ("schema-registry", "sr", "", Some(SchemaIds)),
+            ("flink-relay", "", "classic", Some(FlinkCheckpoint)),
+            ("connections", "consumer", "consumer", None),
+        ] {
+            let group = GroupListing {
+                id,
+                protocol_type,
+                group_type,
+            };
+            assert_eq!(OutsidePosition::of_group(group), expected, "{id}");
+        }
+    }
+
+    #[test]
+    fn a_transactional_id_is_a_sign_by_its_form() {
+        for (id, expected) in [
+            ("relay-0-17", Some(FlinkCheckpoint)),
+            ("connect-cluster-workers", Some(ConnectOffsets)),
+            ("orders-3-17", None),
+            ("orders-0-east", None),
+            ("orders-0", None),
+        ] {
+            assert_eq!(OutsidePosition::of_transactional_id(id), expected, "{id}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Looks among the groups and transactional ids of the destination for signs of applications with
+//! positions outside Kafka. Must not ask the source, which may be dead.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use truemirror_domain::failover::outside_positions::{GroupListing, OutsidePosition, Signs};
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::consumer_groups::offsets::list_groups;
+use truemirror_kafka::offsets::transactions::transactional_ids;
+
+/// A failover does not wait for the signs, so a slow broker must not hold up those of the others.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Leaves out a broker that fails or is slow. A missing sign proves nothing in any case, and the
+/// command says so.
+#[truemirror_host::boxed]
+pub async fn read_signs(destination: &Cluster) -> Signs {
+    let brokers: Vec<BrokerId> = destination.leaders().brokers.keys().copied().collect();
+    let mut requests = Vec::new();
+    for broker in brokers {
+        requests.push(timeout(TIMEOUT, signs_of_groups(destination, broker)));
+    }
+    let (of_ids, of_groups) = tokio::join!(
+        timeout(TIMEOUT, signs_of_transactional_ids(destination)),
+        join_all(requests)
+    );
+
+    let mut signs = of_ids.unwrap_or_default();
+    for of_broker in of_groups {
+        signs.extend(of_broker.ok().flatten().unwrap_or_default());
+    }
+    signs
+}
+
+async fn signs_of_groups(destination: &Cluster, broker: BrokerId) -> Option<Signs> {
+    // The stop itself needs the lanes for groups and for metadata.
+    let connection = destination.broker(broker, Lane::Compare).await.ok()?;
+    let request_timeout = destination.options().request_timeout;
+    let groups = list_groups(&connection, request_timeout).await.ok()?;
+
+    let signs = groups.iter().filter_map(|group| {
+        let listing = GroupListing {
+            id: group.group_id.as_str(),
+            protocol_type: group.protocol_type.as_str(),
+            group_type: group.group_type.as_str(),
+        };
+        let position = OutsidePosition::of_group(listing)?;
+        Some((position, format!("group {}", in_prose(listing.id))))
+    });
+    Some(signs.collect())
+}
+
+/// The destination knows only the ids of applications that have run there.
+async fn signs_of_transactional_ids(destination: &Cluster) -> Signs {
+    let request_timeout = destination.options().request_timeout;
+    let ids = transactional_ids(destination, &[], request_timeout).await;
+
+    let signs = ids.values().filter_map(|id| {
+        let position = OutsidePosition::of_transactional_id(id)?;
+        Some((position, format!("transactional.id {}", in_prose(id))))
+    });
+    signs.collect()
+}
