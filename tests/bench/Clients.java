@@ -24,6 +24,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * `digest SERVERS PATTERN` prints a checksum of offsets, timestamps, keys, values and headers for each partition.
  * `produce SERVERS TOPIC RECORDS RECORD-BYTES BATCH-BYTES CODEC SEED` appends records of text.
  * `transact SERVERS TOPIC PRODUCERS SECONDS` commits five records every 100 ms in each producer, and prints the number of commits.
+ * `hold SERVERS TOPIC,TOPIC... TRANSACTION-SECONDS SECONDS` writes to each topic every second, in transactions that stay open so long.
  */
 public class Clients {
     public static void main(String[] args) {
@@ -35,6 +36,8 @@ public class Clients {
                 digest(words[1], words[2], out);
             } else if (words[0].equals("transact")) {
                 out.println(transact(words[1], words[2], Integer.parseInt(words[3]), Integer.parseInt(words[4])));
+            } else if (words[0].equals("hold")) {
+                hold(words[1], words[2].split(","), Integer.parseInt(words[3]), Integer.parseInt(words[4]));
             } else {
                 produce(words[1], words[2], Long.parseLong(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6],
                     new Text(Long.parseLong(words[7])));
@@ -58,6 +61,22 @@ public class Clients {
                 return commits;
             }
         }, task -> new Thread(task).start())).toList().stream().mapToInt(CompletableFuture::join).sum();
+    }
+
+    private static void hold(String servers, String[] topics, int transactionSeconds, int seconds) {
+        Map<String, Object> config = Map.of(
+            "bootstrap.servers", servers, "transactional.id", "hold", "transaction.timeout.ms", (transactionSeconds + 60) * 1000);
+        try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
+            producer.initTransactions();
+            for (int left = seconds; left > 0; left -= transactionSeconds) {
+                producer.beginTransaction();
+                for (int second = 0; second < Math.min(left, transactionSeconds); second++) {
+                    Arrays.stream(topics).forEach(topic -> producer.send(new ProducerRecord<>(topic, new byte[200])));
+                    LockSupport.parkNanos(1_000_000_000L);
+                }
+                producer.commitTransaction();
+            }
+        }
     }
 
     private static void digest(String servers, String pattern, PrintStream out) {

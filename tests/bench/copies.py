@@ -14,7 +14,7 @@ from processes import DEADLINE, REPOSITORY, build, checked, compile_seconds, cpu
 
 # Values of mirror.fill.method.
 METHODS = ["takeover", "append"]
-OURS = ["truemirror", "full-speed", "tls", "prefixed", *METHODS]
+OURS = ["truemirror", "full-speed", "tls", "prefixed", "no-wait", *METHODS]
 PREFIX = "eu."
 PEERS = ["mm2", "mm2-tls"]
 
@@ -190,6 +190,7 @@ class Pair:
         source, destination = self.servers(tls)
         security = f'protocol = "SSL"\nca_file = "{self.directory / "tls.crt"}"' if tls else ""
         fill = f'[mirror.fill]\nmethod = "{name}"' if name in METHODS else ""
+        groups = '[mirror.groups]\nmax_wait = "0s"' if name == "no-wait" else ""
         takeover = f"""[destination.takeover]
 controllers = ["127.0.0.1:{self.destination.controller_port}"]
 broker_id = 900
@@ -223,6 +224,7 @@ include = {json.dumps([topics] if isinstance(topics, str) else topics)}
 {f"replication_factor = {options.brokers}" if options.profile == "old" else ""}
 {f"prefix = {json.dumps(PREFIX)}" if name == "prefixed" else ""}
 {fill}
+{groups}
 [mirror.append]
 acks = {'"all"' if options.acks == "all" else 1}
 {"back_off = false" if name == "full-speed" else ""}

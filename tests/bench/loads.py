@@ -1,5 +1,6 @@
 """Two loads with few bytes: exactly-once applications, and thousands of topics with their groups."""
 
+import statistics
 import struct
 import time
 from argparse import Namespace
@@ -8,6 +9,7 @@ from pathlib import Path
 
 from clusters import TOPIC
 from copies import Pair
+from groups import wait_for_commit
 from link import Link
 from processes import (
     DEADLINE,
@@ -95,32 +97,74 @@ def commit(client: Client, topics: list[str], offset: int) -> None:
         wait_until("a commit", DEADLINE, lambda body=request: client.call(8, 2, body).data.endswith(b"\0\0"), 0.1)
 
 
-def many_topics(options: Namespace, directory: Path) -> None:
-    pair, name = Pair(options, directory), options.only[0]
+def create_topics_and_groups(options: Namespace, pair: Pair) -> tuple[list[str], float]:
+    """Returns the topics, and the seconds in which the source has created them."""
     client, topics = Client(pair.source.ports[0]), [f"team-{number}" for number in range(options.partitions // WIDTH)]
     created, restored = broker_alone(client, topics)
     say(f"a broker alone creates {len(topics)} topics in {created:.1f} s, and changes their configs in {restored:.1f} s")
     commit(client, topics, 0)
+    return topics, created
+
+
+def cpu(pair: Pair, pid: int) -> dict[str, float]:
+    compilers = sum(compile_seconds(broker.pid) for broker in pair.source.brokers + pair.destination.brokers)
+    return {"truemirror": cpu_seconds(pid), "source": pair.source.cpu(), "destination": pair.destination.cpu(),
+            "their compilers": compilers}
+
+
+def idle_shares(pair: Pair, pid: int, seconds: int) -> dict[str, float]:
+    """Lets the work of a start end, and measures the share of a core that each part takes."""
+    time.sleep(seconds)
+    before = cpu(pair, pid)
+    time.sleep(seconds)
+    return {part: (used - before[part]) / seconds for part, used in cpu(pair, pid).items()}
+
+
+def in_percent(shares: dict[str, float]) -> str:
+    return ", ".join(f"{part} {share:.1%}" for part, share in shares.items())
+
+
+def idle_groups(options: Namespace, directory: Path) -> None:
+    """The copiers take turns in one mirror. Each is measured after a restart, so none of them has the work of the first start."""
+    pair = Pair(options, directory)
+    topics, _ = create_topics_and_groups(options, pair)
+    groups = len(topics) * 5 // 2
+
+    process, log = pair.start(options.only[0], "team-.*")
+    seconds_until(process, log, "mirroring", len(topics) * WIDTH)
+    for group in range(groups):
+        wait_for_commit(pair.destination, topics[group * WIDTH % len(topics)], f"g{group}", -1)
+    pair.stop(options.only[0], process)
+
+    say(f"{len(topics)} topics and {groups} groups are copied")
+    own_shares: dict[str, list[float]] = {name: [] for name in options.only}
+    for name in options.only * options.runs:
+        process, log = pair.start(name, "team-.*", pair.mirror)
+        seconds_until(process, log, "mirroring", len(topics) * WIDTH)
+        shares = idle_shares(pair, process.pid, options.seconds)
+        pair.stop(name, process)
+        say(f"{name} is idle, of a core: {in_percent(shares)}")
+        own_shares[name].append(shares["truemirror"])
+
+    if options.before:
+        ours, before = (statistics.median(own_shares[name]) for name in ("truemirror", "before"))
+        say(f"truemirror / before: idle CPU time {ours / before:.2f}")
+
+
+def many_topics(options: Namespace, directory: Path) -> None:
+    pair, name = Pair(options, directory), options.only[0]
+    topics, created = create_topics_and_groups(options, pair)
     process, log = pair.start(name, "team-.*")
 
-    def cpu() -> dict[str, float]:
-        compilers = sum(compile_seconds(broker.pid) for broker in pair.source.brokers + pair.destination.brokers)
-        return {"truemirror": cpu_seconds(process.pid), "source": pair.source.cpu(), "destination": pair.destination.cpu(),
-                "their compilers": compilers}
-
-    before = cpu()
+    before = cpu(pair, process.pid)
     ours = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-    used = ", ".join(f"{part} {seconds - before[part]:.0f}" for part, seconds in cpu().items())
+    used = ", ".join(f"{part} {seconds - before[part]:.0f}" for part, seconds in cpu(pair, process.pid).items())
     say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone; CPU s: {used}")
-    time.sleep(options.seconds)
-    before = cpu()
-    time.sleep(options.seconds)
-    used = ", ".join(f"{part} {(seconds - before[part]) / options.seconds:.1%}" for part, seconds in cpu().items())
-    say(f"idle, of a core: {used}")
+    say(f"idle, of a core: {in_percent(idle_shares(pair, process.pid, options.seconds))}")
     for command in ("status", "check"):
         lines = checked([pair.programs[name], command, "--config", directory / f"{pair.mirror}.toml"]).splitlines()
         say(f"{command}: {len(lines)} lines")
-    commit(client, topics, 1)
+    commit(Client(pair.source.ports[0]), topics, 1)
     say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
     say(f"peak memory: {memory_mib(process.pid):.0f} MiB")
     pair.expect_equal("team-.*")

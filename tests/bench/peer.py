@@ -39,6 +39,8 @@ class Peer:
     def __init__(self, options: argparse.Namespace, class_path: str, directory: Path) -> None:
         self.options, self.class_path, self.directory = options, class_path, directory
         self.settings = self.first_settings("none")
+        # These lines override all other settings.
+        self.more_lines = ""
         self.jvm: Resident | None = None
 
     def first_settings(self, codec: str) -> Settings:
@@ -66,12 +68,12 @@ class Peer:
         """Starts a copy from the first offsets. Returns the process and its log."""
         words = {"source": mirror, "source_servers": source, "destination_servers": destination, "topic": topics, "codec": codec,
                  "acks": acks, "idempotence": "true" if acks == "all" else "false", "replication_factor": self.options.brokers}
-        lines = [re.sub(r"\{(\w+)\}", lambda found: str(words[found[1]]), (HERE / "mm2.properties").read_text())]
+        lines = [(HERE / "mm2.properties").read_text()]
         lines += [f"{'' if key == 'tasks.max' else 'destination.producer.'}{key} = {value}" for key, value in self.settings.items()]
         if ca_file:
             lines += ["security.protocol = SSL", "ssl.truststore.type = PEM", f"ssl.truststore.location = {ca_file}"]
         config = self.directory / f"{mirror}.properties"
-        config.write_text("\n".join(lines) + "\n")
+        config.write_text(re.sub(r"\{(\w+)\}", lambda found: str(words[found[1]]), "\n".join([*lines, self.more_lines])))
         if not self.jvm or self.jvm.process.poll() is not None:
             # The heap is that of Connect's start script.
             self.jvm = Resident(["java", "-Xms256m", "-Xmx2g", *KAFKA_JVM, "-cp", self.class_path, HERE / "Peer.java"],

@@ -34,7 +34,7 @@ def table(runs, cases):
         say(f"medians of {runs} runs:")
         for label, result in medians.items():
             say(result.line(label))
-        for ours, peer in ("truemirror", "mm2"), ("tls", "mm2-tls"):
+        for ours, peer in ("truemirror", "mm2"), ("truemirror", "before"), ("tls", "mm2-tls"):
             if each := [one.rate / other.rate for one, other in zip(results.get(ours, []), results.get(peer, []))]:
                 say(f"{ours} / {peer} in single runs: throughput {min(each):.2f} to {max(each):.2f}")
     return medians

@@ -87,6 +87,23 @@ class Client:
         error = answer.take("h")
         assert error == 0, f"produce to {topic}: error {error}"
 
+    def coordinator(self, group):
+        """The port of the broker that coordinates a group, or None while there is none."""
+        answer = self.call(10, 0, text(group))
+        error, _node, _host, port = answer.take("h"), answer.take("i"), answer.text(), answer.take("i")
+        return None if error else port
+
+    def commit(self, group, topic, offset):
+        """Commits in partition 0 for a group without members. False if the broker refuses."""
+        body = text(group) + struct.pack(">ihqi", -1, 0, -1, 1) + text(topic) + struct.pack(">iiq", 1, 0, offset) + text("")
+        return self.call(8, 2, body).data.endswith(b"\0\0")
+
+    def committed(self, group, topic):
+        """The commit of a group in partition 0, or -1."""
+        answer = self.call(9, 1, text(group) + struct.pack(">i", 1) + text(topic) + struct.pack(">ii", 1, 0))
+        answer.take("i"), answer.text(), answer.take("i"), answer.take("i")
+        return answer.take("q")
+
     def poll(self, topic, offset):
         """Waits for records of partition 0 as a consumer does. Returns the next offset."""
         body = struct.pack(">iiiibi", -1, 500, 1, 1 << 24, 0, 1) + text(topic) + struct.pack(">iiqi", 1, 0, offset, 1 << 24)
