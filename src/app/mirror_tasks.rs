@@ -119,8 +119,7 @@ impl MirrorBuilder<'_> {
         let mut jobs = vec![groups::run(
             context.clone(),
             upstream.clone(),
-            self.copied_groups(),
-            mirror.groups.interval,
+            mirror.groups.clone(),
             last_round_requests,
             switch_requests,
         )];

@@ -144,10 +144,13 @@ impl View {
             Ok((verdicts, None)) | Err(verdicts) => verdicts,
         };
 
-        if depth >= Depth::Findings
-            && let Some(own) = verdicts.first_mut()
-        {
-            own.findings.extend(failed_jobs(mirror));
+        if let Some(own) = verdicts.first_mut() {
+            if let Some(age) = mirror.jobs.commit_age() {
+                own.commit_age_seconds = Some(age.as_secs_f64());
+            }
+            if depth >= Depth::Findings {
+                own.findings.extend(failed_jobs(mirror));
+            }
         }
         verdicts
     }

@@ -183,6 +183,15 @@ impl View {
             last_contact.set(silent_seconds(source.since_last_answer));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
             stop_estimate.set(mirror.forecaster.stop_time().silent.as_secs_f64());
+
+            let commit_ages = &metrics.group_commit_age_seconds;
+            match mirror.jobs.commit_age() {
+                Some(age) => commit_ages
+                    .with_label_values(&labels)
+                    .set(age.as_secs_f64()),
+                // The metric may not exist yet.
+                None => commit_ages.remove_label_values(&labels).unwrap_or_default(),
+            }
         }
     }
 

@@ -9,7 +9,7 @@ use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
-use super::{Config, Mirror, OnUnselected};
+use super::{Config, Groups, Mirror, OnUnselected};
 
 /// The upper half of each fingerprint. Versions 0.1.0 and 0.2.0 have 64 bits of another hash.
 const SCHEME: u64 = 0x746d_0001;
@@ -48,11 +48,14 @@ impl Checksum {
             Start::Latest => Some(-1),
             Start::Time(time) => Some(time),
         };
+        let max_wait = mirror.groups.max_wait;
+        let max_wait = (max_wait != Groups::DEFAULT_MAX_WAIT).then_some(max_wait.as_nanos());
 
         self.add("prefix", (!prefix.is_empty()).then(|| prefix.text()));
         self.add("start", start);
         self.add("fence_standby", mirror.policy.fence_standby.then_some(true));
         self.add("ignore_principals", mirror.acls.ignore_principals.texts());
+        self.add("groups.max_wait", max_wait);
     }
 
     fn add_selection(&mut self, mirror: &Mirror) {

@@ -438,7 +438,9 @@ fn read_groups(section: &Section<'_>) -> Groups {
             include: read_patterns(section, "include", &[".*"]),
             exclude: read_patterns(section, "exclude", &[]),
         },
-        interval: section.duration("interval", Duration::from_secs(10)),
+        interval: section.duration("interval", Groups::DEFAULT_INTERVAL),
+        is_interval_fixed: section.has("interval"),
+        max_wait: section.duration_from_zero("max_wait", Groups::DEFAULT_MAX_WAIT),
     }
 }
 

@@ -334,8 +334,17 @@ pub struct Groups {
     pub sync: bool,
     /// The groups to sync.
     pub filter: NameFilter,
-    /// Interval of the sync.
+    /// The time between two rounds that ask all groups.
     pub interval: Duration,
+    /// The file sets `interval`, so busy groups are not asked more often.
+    pub is_interval_fixed: bool,
+    /// How long a copy that is behind holds commits back. With zero, commits do not wait.
+    pub max_wait: Duration,
+}
+
+impl Groups {
+    pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
+    pub const DEFAULT_MAX_WAIT: Duration = Duration::from_secs(60);
 }
 
 /// `[mirror.acls]`

@@ -70,6 +70,13 @@ impl ReadModel {
         }
     }
 
+    /// See `Shard::has_commits`.
+    #[doc(hidden)]
+    pub fn has_commits(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let has_commits = self.with_mirror_shard(mirror, |shard| shard.has_commits(mirror, topic));
+        has_commits.unwrap_or(false)
+    }
+
     /// True if a mirror has copied into the topic with this id. Groups may then have moved to this
     /// cluster, and may have commits of their own here.
     #[doc(hidden)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use truemirror_app::AppError;
-use truemirror_config::{OnUnselected, TopicFilter, Verify};
+use truemirror_config::{Groups, OnUnselected, TopicFilter, Verify};
 use truemirror_coordinator::{Handle, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::status::MirrorStatus;
@@ -209,15 +209,15 @@ pub async fn run_groups(
     wanted: mpsc::Receiver<(Arc<str>, oneshot::Sender<()>)>,
 ) {
     let (_, switch_rounds) = SwitchRounds::channel();
-    groups::run(
-        context,
-        Upstream::default(),
-        Some(filter.into()),
+    let settings = Groups {
+        sync: true,
+        filter: filter.into(),
         interval,
-        wanted,
-        switch_rounds,
-    )
-    .await;
+        is_interval_fixed: true,
+        max_wait: Groups::DEFAULT_MAX_WAIT,
+    };
+    let upstream = Upstream::default();
+    groups::run(context, upstream, settings, wanted, switch_rounds).await;
 }
 
 /// Makes forecasts for one mirror. Cheap to clone.

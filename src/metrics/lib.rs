@@ -243,6 +243,13 @@ table::table! {
         labels: &["mirror"],
     }
 
+    pub group_commit_age_seconds: GaugeVec {
+        name: "truemirror_group_commit_age_seconds",
+        help: "Age of the oldest commit of a consumer group at the destination that the source \
+               can have replaced: the work that a failover repeats.",
+        labels: &["mirror"],
+    }
+
     pub group_offsets_committed: IntCounterVec {
         name: "truemirror_group_offsets_committed_total",
         help: "Offsets of consumer groups committed at the destination.",

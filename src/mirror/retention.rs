@@ -134,7 +134,7 @@ pub(crate) fn trim(
     let mut removals: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
     partitions.each(keys, |partition| {
         if let Some(broker) = partition.destination().broker()
-            && let Some(target) = trim_target(partition, cx)
+            && let Some(target) = partition.trim_target(cx)
             && let Some(start) = partition.raise_start(target)
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
@@ -151,31 +151,6 @@ pub(crate) fn trim(
         let TimedCluster { cluster, timeout } = cx.destination();
         effects.send(send_removals(cluster, broker, removals, timeout));
     }
-}
-
-/// The start that the partition's copy should get now, if this process may remove records.
-fn trim_target(partition: &Partition, cx: &Context) -> Option<i64> {
-    let is_due = match partition.state().trim() {
-        Trim::Idle => true,
-        Trim::InFlight => false,
-        Trim::Refused { until } => until <= Instant::now(),
-    };
-    if !is_due {
-        return None;
-    }
-
-    let recorded = partition.recorded().value().state;
-    let target = partition
-        .state()
-        .wanted_start(partition.logs(), recorded)
-        .or_else(|| partition.start_after_gap())?;
-
-    // The target is only valid for the owner, and for the two topics whose logs were compared.
-    // During a takeover, no broker of the destination leads the partition.
-    let may_remove = cx.ownership.holds(partition.name())
-        && partition.has_same_topics(cx)
-        && !partition.takeover().is_led();
-    may_remove.then_some(target)
 }
 
 async fn send_removals(

@@ -7,6 +7,7 @@
 
 mod causes;
 mod clusters;
+mod commits_ahead;
 mod conflict;
 mod failover_loss;
 mod first_copy;

@@ -74,6 +74,8 @@ impl SwitchVerdict {
 
         let switch_runs = report.switch_runs(mirror);
         let mut findings = report.into_findings(mirror, is_selected);
+        // A switch waits for all records, so no commit is ahead of them afterwards.
+        findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
         // A repeated command must learn that its switch is done.
         if due.is_empty() {

@@ -61,7 +61,7 @@ impl MirrorView<'_> {
         Some(Finding::new(Severity::Task, Code::Shortfall, text, remedy).about(topics))
     }
 
-    fn unsettled_results(&self) -> BTreeMap<Arc<str>, StopResult> {
+    pub(crate) fn unsettled_results(&self) -> BTreeMap<Arc<str>, StopResult> {
         let notes = self.states.stop_notes(self.mirror).into_iter();
         let mut results: BTreeMap<_, _> = notes
             .filter_map(|(topic, note)| Some((topic, note.result?)))

@@ -34,6 +34,7 @@ impl MirrorView<'_> {
         findings.extend(self.running_stop());
         findings.extend(self.shortfall(incomplete_topics.unwrap_or_default()));
         findings.extend(incomplete);
+        findings.extend(self.commits_ahead());
         findings.extend(self.writes_after_stop(&records));
         findings.extend(self.missing_records());
         findings.extend(self.removed_fences());

@@ -172,6 +172,9 @@ pub struct Verdict {
     /// The loss of a failover if the source died now. `None` if it was not asked for, or if the
     /// process has an older version.
     pub loss: Option<LossReport>,
+    /// The age of the groups' commits at the destination: the work that a failover repeats. Only
+    /// the process that copies them knows it.
+    pub commit_age_seconds: Option<f64>,
     /// The sum of the ends of all copies. Its growth is the rate.
     pub copied: Option<i64>,
     /// The processes that have the mirror; `None` if they are unknown.

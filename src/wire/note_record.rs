@@ -44,7 +44,7 @@ const SECOND_ID_PLACE: i32 = -2;
 const QUOTA_PLACE: i32 = 0;
 const START_PLACE: i32 = 0;
 
-const KINDS: [NoteKind; 14] = [
+const KINDS: [NoteKind; 15] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -59,6 +59,7 @@ const KINDS: [NoteKind; 14] = [
     NoteKind::Compacted,
     NoteKind::Stop,
     NoteKind::Selection,
+    NoteKind::CommitsAhead,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -77,6 +78,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Compacted => 60,
         NoteKind::Stop => 70,
         NoteKind::Selection => 71,
+        NoteKind::CommitsAhead => 72,
     }
 }
 
@@ -167,7 +169,8 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::RepairAllowed
         | Note::FenceRemoved
         | Note::Acknowledged
-        | Note::Chosen => Numbers::new(),
+        | Note::Chosen
+        | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
         Note::OldEnds(OldEnds { original, ends }) => {
@@ -198,6 +201,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::FenceRemoved => Note::FenceRemoved,
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
+        NoteKind::CommitsAhead => Note::CommitsAhead,
         NoteKind::FirstEnds => Note::FirstEnds(numbers),
         NoteKind::Repaired => Note::Repaired(numbers),
         NoteKind::LateStart => Note::LateStart(LateStart {
@@ -275,6 +279,7 @@ mod tests {
             (Note::Began(Start::Latest), 81, [(0, -1)].into()),
             (Note::Began(Start::Time(5)), 81, [(0, 5)].into()),
             (Note::Chosen, 37, [].into()),
+            (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),
             (Note::Compacted(closed), 60, ends_and_ids),
             (

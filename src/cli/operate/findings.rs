@@ -105,6 +105,7 @@ impl StopVerdict {
         findings.retain(|finding| {
             finding.is(Code::IncompleteCopy)
                 || finding.is(Code::LateStart)
+                || finding.is(Code::CommitsAhead)
                 || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
         });
         let not_copied = findings.iter().filter(|loss| loss.is(Code::NotCopied));

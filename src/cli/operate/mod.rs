@@ -5,6 +5,7 @@
 
 mod arguments;
 mod change;
+mod commit_age;
 mod confirmation;
 mod console;
 mod epochs;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::join_all;
 use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
@@ -12,6 +13,7 @@ use truemirror_wire::mirror_rpc::DescribedMirror;
 use truemirror_wire::reason_text;
 
 use super::arguments::StatusArgs;
+use super::commit_age;
 use super::console::print;
 use super::findings::request_report;
 use super::members::gather;
@@ -101,6 +103,9 @@ async fn verdicts_of_process(
         tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None))
     );
     let mut verdicts = report?.mirrors;
+
+    let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
+    join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
 
     // Only the owner of a partition measures its speed, so this finding needs all processes.
     if let Ok(Ok(gathered)) = gathered {
@@ -273,8 +278,9 @@ fn direction(verdict: &Verdict) -> String {
 
     format!(
         "Active    {from}, {}\nStandby   {to}, by mirror {mirror}\nSwitch    {switch}\nFailover  \
-         {failover}",
-        counted(verdict.source.active_topics, "topic")
+         {failover}\nCommits   {}",
+        counted(verdict.source.active_topics, "topic"),
+        commit_age::in_words(verdict)
     )
 }
 

@@ -2,6 +2,7 @@
 //! not read or change them.
 
 pub mod carried;
+pub mod marks;
 pub mod own_commits;
 pub mod repairs;
 pub mod shares;

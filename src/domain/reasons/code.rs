@@ -77,6 +77,7 @@ codes! {
     IncompleteCopy = "incomplete-copy",
     StopRuns = "stop-runs",
     Shortfall = "shortfall",
+    CommitsAhead = "commits-ahead",
     PartitionFailed = "partition-failed",
     TopicEnded = "topic-ended",
     TopicHidden = "topic-hidden",

@@ -35,6 +35,17 @@ impl Shard {
         })
     }
 
+    /// True if the mirror has copied the commit of any group in this topic.
+    #[doc(hidden)]
+    pub fn has_commits(&self, mirror_name: &Arc<str>, topic: &Arc<str>) -> bool {
+        let first = GroupKey::Commits {
+            topic: Arc::clone(topic),
+            group: Arc::default(),
+        };
+        let next = self.group_records_from(mirror_name, first).next();
+        matches!(next, Some((GroupKey::Commits { topic: name, .. }, _)) if name == topic)
+    }
+
     /// The records of a mirror about groups, in the order of their keys.
     #[doc(hidden)]
     pub fn group_records(

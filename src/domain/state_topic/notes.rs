@@ -47,6 +47,9 @@ pub enum Note {
     Stop(StopNote),
     /// The topics that a mirror of a pair selects. The key has no topic.
     Selection(SelectionNote),
+    /// Commits of groups were written before the copy of this topic had reached their
+    /// [marks](crate::groups::marks).
+    CommitsAhead,
 }
 
 impl Note {
@@ -66,6 +69,7 @@ impl Note {
             Self::Compacted(_) => NoteKind::Compacted,
             Self::Stop(_) => NoteKind::Stop,
             Self::Selection(_) => NoteKind::Selection,
+            Self::CommitsAhead => NoteKind::CommitsAhead,
         }
     }
 
@@ -131,6 +135,7 @@ pub enum NoteKind {
     Compacted,
     Stop,
     Selection,
+    CommitsAhead,
 }
 
 impl NoteKind {

@@ -3,6 +3,8 @@
 //! They travel in private fields of a mirror's `acls` and `topics.config_exclude`. There are two
 //! carriers, so that a program can replace either of them.
 
+use std::time::Duration;
+
 use truemirror_config as plain;
 use truemirror_domain::state_topic::late_start::Start;
 
@@ -14,6 +16,9 @@ pub(super) struct LaterKeys {
     pub(super) join_exclude: plain::NamePatterns,
     pub(super) ignore_principals: plain::NamePatterns,
     pub(super) fence_standby: bool,
+    pub(super) is_groups_interval_fixed: bool,
+    /// `None` stands for the default.
+    pub(super) groups_max_wait: Option<Duration>,
     pub(super) file: LaterFileKeys,
 }
 
@@ -34,6 +39,8 @@ impl LaterKeys {
             join_exclude: mirror.topics.join_exclude.clone(),
             ignore_principals: mirror.acls.ignore_principals.clone(),
             fence_standby: mirror.policy.fence_standby,
+            is_groups_interval_fixed: mirror.groups.is_interval_fixed,
+            groups_max_wait: Some(mirror.groups.max_wait),
             file,
         }
     }

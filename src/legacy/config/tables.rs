@@ -414,6 +414,10 @@ impl Mirror {
     }
 
     fn into_plain(self, keys: LaterKeys) -> plain::Mirror {
+        let mut groups = plain::Groups::from(self.groups);
+        groups.is_interval_fixed |= keys.is_groups_interval_fixed;
+        groups.max_wait = keys.groups_max_wait.unwrap_or(groups.max_wait);
+
         plain::Mirror {
             name: self.name,
             pair: self.pair,
@@ -431,7 +435,7 @@ impl Mirror {
                 replication_factor: self.topics.replication_factor,
                 on_unselected: self.topics.on_unselected,
             },
-            groups: self.groups.into(),
+            groups,
             acls: plain::Acls {
                 filter: self.acls.into(),
                 ignore_principals: keys.ignore_principals,
@@ -523,6 +527,8 @@ impl From<Groups> for plain::Groups {
             sync: groups.sync,
             filter: groups.filter.into(),
             interval: groups.interval,
+            is_interval_fixed: groups.interval != Self::DEFAULT_INTERVAL,
+            max_wait: Self::DEFAULT_MAX_WAIT,
         }
     }
 }

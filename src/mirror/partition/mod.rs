@@ -14,6 +14,7 @@ mod shortfall;
 mod source_leader;
 mod table;
 mod takeover;
+mod trim;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,8 @@ use truemirror_domain::failback::history::OwnTurn;
 use truemirror_domain::failover::observation::Observation;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
-    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, SourceStarts, State,
+    Trim, Undecided,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -75,6 +77,7 @@ pub(crate) struct Partition {
     destination: DestinationLeader,
     queue: Queue,
     logs: Logs,
+    source_starts: SourceStarts<Instant>,
     /// What this process has copied in the mirror's current turn.
     own_turn: OwnTurn,
     late_requests: LateRequests<Instant>,
@@ -142,6 +145,7 @@ impl Partition {
             destination: DestinationLeader::default(),
             queue: Queue::new(LeaderEpoch::NONE),
             logs: Logs::default(),
+            source_starts: SourceStarts::default(),
             own_turn: OwnTurn::default(),
             late_requests: LateRequests::of_next_owner(Instant::now()),
             hole_pace: HolePace::default(),

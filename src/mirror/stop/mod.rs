@@ -95,7 +95,7 @@ pub(super) fn inputs(
         copied: machine.acknowledged_end(),
         cursor: machine.cursor(),
         is_positioned: machine.is_positioned(),
-        is_silent: partition.is_drained(),
+        is_silent: partition.is_drained() && !partition.owes_trim(cx),
         lacks_records: can_append
             && partition.queue().is_empty()
             && partition.is_drained()

@@ -28,6 +28,15 @@ use crate::network;
 
 pub(super) const STATE_PARTITIONS: i32 = 2;
 
+/// Each deployment draws its `[mirror.groups]` from these. With the default limit, each wait for
+/// equal log starts would take more than a minute.
+const GROUP_KEYS: [&str; 4] = [
+    r#"interval = "2s", max_wait = "0s""#,
+    r#"interval = "2s", max_wait = "5s""#,
+    r#"interval = "2s", max_wait = "20s""#,
+    r#"max_wait = "5s""#,
+];
+
 /// The keys of a mirror that an operator changes on the way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
@@ -89,6 +98,8 @@ pub(super) struct Deployment {
     pub(super) keys: String,
     /// The cluster that the single file of a pair calls the source.
     pub(super) first_active: Option<String>,
+    /// The value of `[mirror.groups]`.
+    pub(super) groups: &'static str,
     refresh_interval: &'static str,
     processes: Vec<Process>,
     /// The process for the next command, if an error has advised another one.
@@ -116,6 +127,7 @@ impl Deployment {
             fill_method: None,
             keys: String::new(),
             first_active: None,
+            groups: one_of(&GROUP_KEYS),
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
             processes: (first_port..).take(count).map(Process::new).collect(),
             next_listener: Rc::default(),
@@ -126,6 +138,7 @@ impl Deployment {
         let Self {
             name,
             keys,
+            groups,
             refresh_interval,
             ..
         } = self;
@@ -171,7 +184,7 @@ impl Deployment {
             source.bootstrap_servers = {source:?}
             topics.include = ["{include}"]
             topics.on_unselected = "keep"
-            groups.interval = "2s"
+            groups = {{ {groups} }}
             {fill}
             {keys}
             policy.on_divergence = "{on_divergence}"

@@ -12,11 +12,13 @@
 //! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
+//! | `runbook/lost_work` | a disaster under applications that read one topic and write another |
 //! | `runbook/life` | a pair whose topics, groups, rights and clusters change, and whose sites die or are split |
 //! | `runbook/outages` | a planned stop during which the source is away for some seconds |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
+//! | `pipeline` | applications that read one topic, write another, and purge their input |
 //! | `promises` | the comparison of a source and its copy |
 //! | `judge` | the comparison of the commands' statements with the truth |
 //! | `statements` | the reading of these statements |
@@ -34,6 +36,7 @@ mod broker_faults;
 mod deployment;
 mod fillers;
 mod judge;
+mod pipeline;
 mod promises;
 mod runbook;
 mod statements;
@@ -68,6 +71,8 @@ enum Kind {
     Life,
     /// The mirror has a prefix or a late start.
     OneWay,
+    /// The source dies under applications that turn input into output.
+    LostWork,
 }
 
 /// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
@@ -112,6 +117,16 @@ async fn copy_one_way(story: Story) -> Ways {
     Ways::new()
 }
 
+async fn lose_source_of_pipeline(story: Story) -> Ways {
+    let world = World::with_fills(story, "control-records", Cleaner::Off);
+    tokio::select! {
+        () = world.go_on() => {}
+        () = broker_faults::cause(&world) => {}
+        () = Box::pin(Operator::lose_source_of_pipeline(&world)) => {}
+    }
+    Ways::new()
+}
+
 /// Runs a journey. Returns its story, and the ways of its fills or the broken promises.
 fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let story = Story::default();
@@ -126,6 +141,9 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         }
         if kind == Kind::OneWay {
             return Box::pin(copy_one_way(story.clone())).await;
+        }
+        if kind == Kind::LostWork {
+            return Box::pin(lose_source_of_pipeline(story.clone())).await;
         }
 
         let world = World::new(story.clone(), kind != Kind::WaysBack);
@@ -205,6 +223,11 @@ fn a_prefix_and_a_late_start_keep_the_offsets() {
 }
 
 #[test]
+fn a_disaster_skips_no_work_in_the_topics_that_are_not_named() {
+    assert_all_pass(Kind::LostWork, 40, &[]);
+}
+
+#[test]
 fn three_hosts_with_cut_paths_are_as_good_as_the_best() {
     assert_all_pass(Kind::CutPaths, 16, &[]);
 }
@@ -243,6 +266,7 @@ fn a_seed_repeats_exactly() {
         (Kind::CutPaths, 0),
         (Kind::Life, 0),
         (Kind::OneWay, 0),
+        (Kind::LostWork, 0),
     ] {
         let (first, _) = journey(kind, seed);
         let first_digest = digest::of_requests();

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use super::offsets::{Offsets, OffsetsByGroup};
+use super::scope::Scope;
 
 /// So many idle groups are compared in each round, in turn: brokers forget offsets, and operators
 /// delete groups.
@@ -33,8 +34,17 @@ fn digest(offsets: &Offsets) -> u64 {
 }
 
 impl IdleGroups {
-    /// Removes the groups that this round need not compare from the commits of the source.
-    pub(super) fn leave_out(&mut self, at_source: &mut OffsetsByGroup) {
+    /// Removes the groups that a round need not compare from the commits of the source. Only a
+    /// periodic round for all groups leaves any out.
+    pub(super) fn leave_out_of(&mut self, scope: &Scope, at_source: &mut OffsetsByGroup) {
+        match scope {
+            Scope::All => self.leave_out(at_source),
+            Scope::Busy(groups) => self.equal.retain(|group, _| !groups.contains(group)),
+            Scope::Stopped(_) | Scope::Switching(_) => *self = Self::default(),
+        }
+    }
+
+    fn leave_out(&mut self, at_source: &mut OffsetsByGroup) {
         self.round += 1;
         self.equal
             .retain(|group, last| at_source.get(group).map(digest) == Some(last.digest));

@@ -16,8 +16,11 @@ pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 /// destination can be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
-/// The time limit of a last round with its repair.
-pub(super) const WHOLE_ROUND: Duration = LAST_ROUND.saturating_add(REPAIR_LIMIT);
+/// The time limit of a last round with its repair. Its commits can first wait for other topics of
+/// the stop, as long as these wait for their source.
+pub(super) const WHOLE_ROUND: Duration = RECORDS
+    .saturating_add(LAST_ROUND)
+    .saturating_add(REPAIR_LIMIT);
 
 /// The most topics of one round.
 const TOGETHER: usize = 4_096;

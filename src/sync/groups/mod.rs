@@ -4,19 +4,24 @@
 //!
 //! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the
 //! committed offsets of the source's groups, fifty groups in a request. If they differ, the
-//! source's offset is cut to the range of the destination's log and committed from outside the
-//! group. A group with members refuses such a commit. The state topic says which commits there are
-//! truemirror's (`domain/groups/own_commits.rs`).
+//! source's offset waits for the records that were written before it (`commit_wait`). It is then
+//! cut to the range of the destination's log and committed from outside the group. A group with
+//! members refuses such a commit. The state topic says which commits there are truemirror's
+//! (`domain/groups/own_commits.rs`). Groups that commit often get rounds in between (`busy`).
 
+mod busy;
 mod carry;
 mod commit;
+mod commit_wait;
 pub mod configs;
+mod copy_ends;
 mod deleted;
 mod idle;
 mod inherited;
 mod invalid_commits;
 mod last_round;
 mod offsets;
+mod passed_topics;
 mod read;
 pub(crate) mod records;
 mod same_logs;
@@ -24,6 +29,7 @@ mod scope;
 mod source_wait;
 mod stats;
 mod switch_rounds;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -33,7 +39,7 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
-use truemirror_config::NameFilter;
+use truemirror_config::Groups;
 use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::failover::forecast::repeated;
 use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
@@ -48,6 +54,7 @@ use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 
 use self::carry::Carrier;
 use self::commit::commit;
+use self::commit_wait::CommitWait;
 use self::deleted::SeenCommits;
 use self::idle::IdleGroups;
 pub use self::last_round::LastRound;
@@ -72,21 +79,21 @@ const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Most tries of a last round in which a broker does not respond.
 const LAST_ROUND_TRIES: u32 = 4;
 
-/// Syncs the groups that fit `filter` every `interval` until the mirror stops.
-/// Without a `filter`, only moves groups back after a truncation.
+/// Syncs the selected groups until the mirror stops. If `settings` turn the sync off, only moves
+/// groups back after a truncation.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
     upstream: Upstream,
-    filter: Option<NameFilter>,
-    interval: Duration,
+    settings: Groups,
     mut last_rounds: mpsc::Receiver<LastRoundRequest>,
     mut switch_rounds: mpsc::Receiver<SwitchRoundRequest>,
 ) {
     let stop = context.stop.clone();
     let mut job = OffsetCopy {
         context,
-        filter,
+        commit_wait: CommitWait::new(&settings),
+        settings,
         ours: OurOffsets::new(),
         same_logs: SameLogs::default(),
         seen: SeenCommits::default(),
@@ -104,8 +111,9 @@ pub async fn run(
     let mut next_round_at = Instant::now();
     loop {
         let round = async {
-            job.wait(next_round_at).await;
-            job.round(&Scope::All).await;
+            let scope = job.wait(next_round_at).await;
+            job.round(&scope).await;
+            scope
         };
         tokio::select! {
             biased;
@@ -125,7 +133,11 @@ pub async fn run(
                 // The switch may have given up.
                 done.send(outcome).ok();
             }
-            () = round => next_round_at = Instant::now() + interval,
+            scope = round => {
+                if matches!(scope, Scope::All) {
+                    next_round_at = Instant::now() + job.settings.interval;
+                }
+            }
         }
     }
 }
@@ -162,8 +174,8 @@ fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut L
 /// The job that copies the committed offsets of one mirror.
 struct OffsetCopy {
     context: MirrorContext,
-    /// `None` if no offsets are copied.
-    filter: Option<NameFilter>,
+    settings: Groups,
+    commit_wait: CommitWait,
     ours: OurOffsets,
     same_logs: SameLogs,
     seen: SeenCommits,
@@ -180,12 +192,21 @@ struct OffsetCopy {
 
 impl OffsetCopy {
     /// Waits until the next round is due, or until a topic has new inherited commits: its groups
-    /// must go back at once.
-    async fn wait(&mut self, until: Instant) {
+    /// must go back at once. The round for all groups is due at `all_at`. Returns the scope of the
+    /// round.
+    async fn wait(&mut self, all_at: Instant) -> Scope {
+        let is_reachable = self.context.source_contact.view().reachable;
+        let (until, scope) = match self.commit_wait.next_round() {
+            Some((at, groups)) if at < all_at && is_reachable => (at, Scope::Busy(groups)),
+            _ => (all_at, Scope::All),
+        };
+
         let MirrorContext { mirror, states, .. } = &self.context;
         let mut changes = states.model().watch();
         let mut loaded = states.watch_loaded();
         loop {
+            self.commit_wait.follow_running_stop(&self.context);
+
             let is_inherited = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
             let mut records = states.model().group_records(mirror, is_inherited);
             if !states.coordinates(mirror) {
@@ -197,12 +218,12 @@ impl OffsetCopy {
             let has_new = due.iter().any(is_new);
             self.inherited = due;
             if has_new {
-                return;
+                return Scope::All;
             }
 
             tokio::select! {
                 biased;
-                () = sleep_until(until) => return,
+                () = sleep_until(until) => return scope,
                 Ok(()) = changes.changed() => {}
                 Ok(()) = loaded.changed() => {}
             }
@@ -265,8 +286,23 @@ impl OffsetCopy {
     /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
     /// outside of their logs.
     async fn last_round(&mut self, scope: &Scope) {
-        let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
+        let (is_copied, wait_reason) = loop {
+            let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
+            let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
+            if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
+            {
+                break (is_copied, wait_reason);
+            }
+        };
+
         let copies = scope.copies(&self.context);
+        if is_copied && let Some(reason) = wait_reason {
+            warn!(
+                mirror = %self.context.mirror, reason,
+                "the stop leaves out the last commits of some groups, because the copies lack \
+                 records that were written before them. These groups read their input again"
+            );
+        }
         if !is_copied && let Some(first) = copies.keys().next() {
             warn!(
                 mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
@@ -339,8 +375,10 @@ impl OffsetCopy {
             self.ours = OurOffsets::new();
             self.same_logs = SameLogs::default();
             self.idle = IdleGroups::default();
+            self.commit_wait = CommitWait::new(&self.settings);
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
+            self.context.jobs.show_commit_age(None);
 
             // A coordinator also loads its state again after a lost response, and then goes on with
             // a stop.
@@ -356,17 +394,24 @@ impl OffsetCopy {
             Err(reason) => stats.without_response("records of groups in the state topic", &reason),
         }
 
-        self.report(&stats, begun);
+        self.count_commits(&stats);
+        // The success of a few groups must not hide the error of another one.
+        if !matches!(scope, Scope::Busy(_)) {
+            self.report(&stats, begun);
+        }
         Some(stats.outcome())
     }
 
     /// Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
+        self.commit_wait.begin_round();
         let mut records = RoundRecords::read(&self.context).await?;
         // This must precede the move of groups: the new record of a group can equal its record
         // from before the truncation.
         self.ours.forget_outdated(&records.all);
-        let took_over = inherited::take_over(&self.context, &mut records, stats).await?;
+        let asks_all_groups = !matches!(scope, Scope::Busy(_));
+        let took_over =
+            asks_all_groups && inherited::take_over(&self.context, &mut records, stats).await?;
 
         let copies = scope.copies(&self.context);
         let is_periodic = matches!(scope, Scope::All);
@@ -378,22 +423,71 @@ impl OffsetCopy {
 
         // The source's contact reports an unreachable source.
         let is_reachable = self.context.source_contact.view().reachable;
-        if self.filter.is_none() || copies.is_empty() || !is_reachable {
+        // A model that is read only in part can lack partitions for which a commit must wait. A
+        // stop cannot wait for it.
+        let knows_copies = !is_periodic || self.context.states.model().is_loaded();
+        let has_copies = self.settings.sync && knows_copies && !copies.is_empty();
+        if !has_copies || !is_reachable {
+            if is_periodic && !has_copies {
+                self.context.jobs.show_commit_age(None);
+            }
+            if is_reachable {
+                // The notes of earlier rounds go when their copies have caught up.
+                let (no_commits, no_groups) = (OffsetsByGroup::new(), BTreeMap::new());
+                let wait = &mut self.commit_wait;
+                wait.update(&self.context, scope, &no_commits, &no_groups, stats)
+                    .await;
+                wait.record(&self.context).await?;
+                wait.end_round(scope, stats);
+            }
             stats.deferred =
                 Some("the source is unreachable, or no partition is MIRRORING".to_owned());
             return Ok(took_over);
         }
 
-        let mut at_source = self.read_source(&copies, stats).await;
-        inherited::leave_to_copy(&mut records, &at_source).await?;
-        self.follow_deletions(&copies, &at_source, &records, stats)
-            .await;
+        let mut at_source = self.read_source(scope, &copies, stats).await;
+        if asks_all_groups {
+            inherited::leave_to_copy(&mut records, &at_source).await?;
+            self.follow_deletions(&copies, &at_source, &records, stats)
+                .await;
+        }
 
-        if took_over || !is_periodic {
+        if took_over {
             self.idle = IdleGroups::default();
         }
-        self.idle.leave_out(&mut at_source);
+        self.idle.leave_out_of(scope, &mut at_source);
+        self.copy_commits(scope, &copies, at_source, &mut records, stats)
+            .await?;
 
+        let carrying = self.carrier.carry(
+            &self.context,
+            scope,
+            &self.shares,
+            &mut self.commit_wait,
+            &mut records,
+            stats,
+        );
+        carrying.await?;
+
+        if is_periodic && stats.failed == 0 {
+            self.context.jobs.show_repeats(Some(stats.repeats));
+        }
+        self.commit_wait.end_round(scope, stats);
+        self.context.jobs.show_commit_age(self.commit_wait.age());
+        Ok(true)
+    }
+
+    /// Compares the commits `at_source` with those at the destination, and writes the ones that need
+    /// not wait.
+    #[truemirror_host::boxed]
+    async fn copy_commits(
+        &mut self,
+        scope: &Scope,
+        copies: &Copies,
+        at_source: OffsetsByGroup,
+        records: &mut RoundRecords,
+        stats: &mut RoundStats,
+    ) -> Result<(), Unavailable> {
         let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
         let at_destination =
             read::read_destination(&self.context, &groups, &self.shares, stats).await;
@@ -404,18 +498,22 @@ impl OffsetCopy {
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
         }
+        self.commit_wait
+            .update(&self.context, scope, &pending, &at_destination, stats)
+            .await;
+
         let mut commits = self
             .choose_commits(scope, pending, &at_destination, stats)
             .await;
         self.leave_out_active(&mut commits, &at_destination, stats)
             .await;
 
-        self.record_intentions(&commits, &at_destination, &mut records)
+        self.commit_wait.record(&self.context).await?;
+        self.record_intentions(&commits, &at_destination, records)
             .await?;
-        self.retain_in_scope(&mut commits, scope, &copies);
-        let context = &self.context;
+        self.retain_in_scope(&mut commits, scope, copies);
         commit(
-            context,
+            &self.context,
             commits,
             &at_destination,
             &self.shares,
@@ -423,15 +521,7 @@ impl OffsetCopy {
             stats,
         )
         .await;
-
-        if is_periodic && stats.failed == 0 {
-            self.context.jobs.show_repeats(Some(stats.repeats));
-        }
-
-        self.carrier
-            .carry(&self.context, scope, &self.shares, &mut records, stats)
-            .await?;
-        Ok(true)
+        Ok(())
     }
 
     /// In a pair, removes the copies of commits that the source has lost. After a failed request
@@ -540,21 +630,25 @@ impl OffsetCopy {
     }
 
     /// The offsets that the source's groups have committed for these partitions.
-    async fn read_source(&mut self, copies: &Copies, stats: &mut RoundStats) -> OffsetsByGroup {
-        let is_selected = |group: &str| {
-            self.filter
-                .as_ref()
-                .is_some_and(|filter| filter.matches(group))
+    async fn read_source(
+        &mut self,
+        scope: &Scope,
+        copies: &Copies,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        let source = &self.context.source;
+        let limit = self.context.request_timeout;
+        let mut responses = if let Scope::Busy(groups) = scope {
+            let groups = Vec::from_iter(groups.iter().cloned());
+            read::read_named(source, &groups, &self.shares, limit, stats).await
+        } else {
+            let is_selected = |group: &str| self.settings.filter.matches(group);
+            let responses = read_all(source, is_selected, limit).await;
+            self.shares.clear();
+            responses
         };
-        let mut responses = read_all(
-            &self.context.source,
-            is_selected,
-            self.context.request_timeout,
-        )
-        .await;
         self.carrier.sort_out(&self.context, &mut responses).await;
 
-        self.shares.clear();
         let copied: HashSet<_> = copies.keys().collect();
         let mut at_source = OffsetsByGroup::new();
         for (broker, response) in responses {
@@ -672,12 +766,14 @@ impl OffsetCopy {
                 position.is_none_or(|(of_clients, offset)| !of_clients.contains(&offset))
             });
 
-            let (chosen, ahead) =
-                self.ours
-                    .to_commit(&group, &offsets, &at_destination.offsets, &logs);
-            stats.ahead += ahead;
-            let repeats = repeats(&offsets, &at_destination.offsets, &logs);
+            let current = &at_destination.offsets;
+            let repeats = repeats(&offsets, current, &logs);
             stats.repeats = stats.repeats.saturating_add(repeats);
+
+            self.commit_wait
+                .hold_back(&group, &mut offsets, current, &logs, stats);
+            let (chosen, ahead) = self.ours.to_commit(&group, &offsets, current, &logs);
+            stats.ahead += ahead;
 
             for (name, commit) in &chosen {
                 if destination_offset(&group, name) != Some(commit.offset) {
@@ -738,6 +834,13 @@ impl OffsetCopy {
         }
     }
 
+    fn count_commits(&self, stats: &RoundStats) {
+        let committed = &self.context.metrics.group_offsets_committed;
+        committed
+            .with_label_values(&[&*self.context.mirror])
+            .inc_by(stats.committed);
+    }
+
     fn report(&mut self, stats: &RoundStats, begun: Instant) {
         let mirror = &self.context.mirror;
         debug!(
@@ -761,10 +864,6 @@ impl OffsetCopy {
             .groups
             .with_label_values(&of_mirror)
             .set(i64::try_from(stats.groups).unwrap_or(i64::MAX));
-        metrics
-            .group_offsets_committed
-            .with_label_values(&of_mirror)
-            .inc_by(stats.committed);
         let skipped = [
             ("active", stats.active),
             ("unstable", stats.unstable),

@@ -47,25 +47,23 @@ pub(super) async fn list_destination(
     join_all(requests).await
 }
 
-/// Committed offsets of these groups at the destination. A group whose coordinator does not respond
-/// is left out: it waits for the next round.
-pub(super) async fn read_destination(
-    context: &MirrorContext,
+/// Like [`read_all`], but only for these groups. `shares` names the share groups.
+pub(super) async fn read_named(
+    cluster: &Cluster,
     groups: &[Arc<str>],
     shares: &BTreeSet<Arc<str>>,
+    limit: Duration,
     stats: &mut RoundStats,
-) -> BTreeMap<Arc<str>, DestinationGroup> {
-    let mut at_destination = BTreeMap::new();
+) -> Vec<(BrokerId, Result<BrokerGroups, GroupCallError>)> {
     if groups.is_empty() {
-        return at_destination;
+        return Vec::new();
     }
 
-    let limit = context.request_timeout;
-    let located = match coordinators(&context.destination, groups, limit).await {
+    let located = match coordinators(cluster, groups, limit).await {
         Ok(located) => located,
         Err(error) => {
             stats.unreached("coordinators of groups", &error);
-            return at_destination;
+            return Vec::new();
         }
     };
 
@@ -74,20 +72,39 @@ pub(super) async fn read_destination(
         match coordinator {
             Ok(broker) => by_broker.entry(broker).or_default().push(group),
             Err(code) => {
-                let what = format!(
-                    "coordinator of group {} at the destination",
-                    in_prose(&group)
-                );
-                stats.of_group(&context.destination, &group, &what, code);
+                let side = cluster.side();
+                let what = format!("coordinator of group {} at the {side}", in_prose(&group));
+                stats.of_group(cluster, &group, &what, code);
             }
         }
     }
 
     let is_share = |group: &Arc<str>| shares.contains(group);
-    let reads = by_broker.iter().map(|(broker, groups)| {
-        read_offsets_at(&context.destination, *broker, groups, is_share, limit)
+    let reads = by_broker
+        .iter()
+        .map(|(broker, groups)| read_offsets_at(cluster, *broker, groups, is_share, limit));
+    let responses = join_all(reads).await.into_iter().map(|response| {
+        Ok(BrokerGroups {
+            offsets: response?,
+            ..BrokerGroups::default()
+        })
     });
-    for (broker, response) in by_broker.keys().zip(join_all(reads).await) {
+    by_broker.keys().copied().zip(responses).collect()
+}
+
+/// Committed offsets of these groups at the destination. A group whose coordinator does not respond
+/// is left out: it waits for the next round.
+pub(super) async fn read_destination(
+    context: &MirrorContext,
+    groups: &[Arc<str>],
+    shares: &BTreeSet<Arc<str>>,
+    stats: &mut RoundStats,
+) -> BTreeMap<Arc<str>, DestinationGroup> {
+    let limit = context.request_timeout;
+    let responses = read_named(&context.destination, groups, shares, limit, stats).await;
+
+    let mut at_destination = BTreeMap::new();
+    for (broker, response) in responses {
         let response = match response {
             Ok(response) => response,
             Err(error) => {
@@ -97,11 +114,11 @@ pub(super) async fn read_destination(
             }
         };
 
-        for (group, offsets) in response {
+        for (group, offsets) in response.offsets {
             match offsets {
                 Ok(offsets) => {
                     let described = DestinationGroup {
-                        coordinator: *broker,
+                        coordinator: broker,
                         offsets,
                     };
                     at_destination.insert(group, described);

@@ -1,4 +1,4 @@
-//! Chooses the partitions whose committed offsets a round syncs. Must not send a request.
+//! Chooses the partitions and groups whose committed offsets a round syncs. Must not send a request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +14,8 @@ use crate::jobs::context::MirrorContext;
 pub(super) enum Scope {
     /// All partitions that are mirrored.
     All,
+    /// The same partitions, but only for these groups.
+    Busy(BTreeSet<Arc<str>>),
     /// The stopped partitions of these topics, before other clients may write to the topics.
     Stopped(BTreeSet<Arc<str>>),
     /// The mirrored partitions of these topics, before their switch stops them.
@@ -46,7 +48,7 @@ impl Scope {
         partition: &PartitionValue,
     ) -> bool {
         match self {
-            Self::All => {
+            Self::All | Self::Busy(_) => {
                 receives_records(partition)
                     && desired.is_none_or(|desired| desired == DesiredState::Mirroring)
             }
@@ -74,7 +76,7 @@ impl Scope {
     }
 }
 
-fn receives_records(partition: &PartitionValue) -> bool {
+pub(super) fn receives_records(partition: &PartitionValue) -> bool {
     match partition.state {
         PartitionState::Mirroring | PartitionState::EpochFencing => true,
         // A bulk fill copies records in this state.

@@ -150,8 +150,12 @@ impl RoundStats {
     }
 
     pub(super) fn without_response(&mut self, what: &str, error: &(dyn Error + 'static)) {
+        self.note_unreached(&format!("{what}: {}", chain(error)));
+    }
+
+    pub(super) fn note_unreached(&mut self, what: &str) {
         self.failed += 1;
-        debug!(what, error = %chain(error), "group offsets wait for the next round");
+        debug!(what, "group offsets wait for the next round");
     }
 
     /// The outcome of the round.

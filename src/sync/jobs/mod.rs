@@ -1,6 +1,7 @@
 //! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and
 //! shown. Must not run a job.
 
+pub(crate) mod commit_age;
 pub mod context;
 pub mod periodic;
 pub(crate) mod polls;
@@ -16,6 +17,8 @@ use tracing::{debug, info, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::status::{JobName, JobStatus};
 use truemirror_metrics::Metrics;
+
+use self::commit_age::CommitAge;
 
 /// Why a round did not do all of its work. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +52,7 @@ pub struct Jobs {
     wall_clock_ms: fn() -> i64,
     states: Mutex<BTreeMap<JobName, JobState>>,
     repeats: Mutex<Option<i64>>,
+    commit_age: Mutex<Option<CommitAge>>,
     /// Asks each job for a round now.
     requests: Mutex<BTreeMap<JobName, tokio::sync::mpsc::Sender<rounds::Reply>>>,
 }
@@ -71,6 +75,7 @@ impl Jobs {
             wall_clock_ms,
             states: Mutex::default(),
             repeats: Mutex::default(),
+            commit_age: Mutex::default(),
             requests: Mutex::default(),
         }
     }
@@ -174,6 +179,24 @@ impl Jobs {
     /// The number that was shown last.
     pub fn repeats(&self) -> Option<i64> {
         *self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn show_commit_age(&self, age: Option<CommitAge>) {
+        *self
+            .commit_age
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = age;
+    }
+
+    /// The age of the groups' commits at the destination; `None` unless this process copies them and
+    /// knows it.
+    #[doc(hidden)]
+    pub fn commit_age(&self) -> Option<Duration> {
+        let age = self
+            .commit_age
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        age.as_ref().map(CommitAge::now)
     }
 
     /// Forgets the job, because another process runs it now and shows its outcome.

@@ -50,6 +50,7 @@ bootstrap_servers = ["d:1"]
 [[mirror]]
 name = "eu-to-us"
 acls = {{ include = ["*"], ignore_principals = ["User:admin"] }}
+groups = {{ interval = "10s", max_wait = "0s" }}
 
 [mirror.topics]
 include = ["orders"]

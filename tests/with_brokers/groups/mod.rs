@@ -5,3 +5,4 @@ mod failovers;
 mod offsets;
 mod readers_of_copies;
 mod share_groups;
+mod waiting_commits;

@@ -29,6 +29,9 @@ use crate::support::steps::{
 };
 use crate::support::{HANG, pairs, poll_until};
 
+/// For tests that commit behind an open transaction.
+const NO_WAIT: &str = "max_wait = \"0s\"";
+
 /// A mirror of these topics with groups whose names begin so, synced often.
 fn start(
     source: &KafkaCluster,
@@ -36,7 +39,19 @@ fn start(
     topics: &[&str],
     groups: &str,
 ) -> Daemon {
-    let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{groups}.*\"]\n");
+    start_with(source, destination, topics, groups, "")
+}
+
+/// The same with further `keys` of `[mirror.groups]`.
+fn start_with(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    topics: &[&str],
+    groups: &str,
+    keys: &str,
+) -> Daemon {
+    let extra =
+        format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{groups}.*\"]\n{keys}");
     let from = source.bootstrap();
     let to = destination.bootstrap();
     Daemon::start(&config(&from, &to, topics, &extra))
@@ -108,7 +123,7 @@ async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
     producer.begin().await;
     producer.produce(&topic, 0, &records(2, 49)).await;
     commit(source, &group, &[(&topic, 0, 90)], "").await;
-    let mut daemon = start(source, destination, &[&topic], "beyond-end-g");
+    let mut daemon = start_with(source, destination, &[&topic], "beyond-end-g", NO_WAIT);
     wait_offset(destination, &group, &topic, 50).await;
     assert_eq!(end_of(destination, &topic).await, 50);
     producer.commit().await;
@@ -426,7 +441,7 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
         produce(source, &topic, partition, &records(1, 100)).await;
     }
     commit(source, &group, &[(&topic, 0, 10)], "").await;
-    let mut daemon = start(source, destination, &[&topic], "late-offsets-g");
+    let mut daemon = start_with(source, destination, &[&topic], "late-offsets-g", NO_WAIT);
     wait_offset(destination, &group, &topic, 10).await;
     // An open commit in one partition hides no finished commit.
     let id = unique("late-offsets");

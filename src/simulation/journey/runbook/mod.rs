@@ -3,6 +3,7 @@
 
 mod cut_paths;
 pub(super) mod life;
+mod lost_work;
 pub(super) mod old_sources;
 mod one_way;
 mod outages;

@@ -22,10 +22,11 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError};
+use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError, logs};
 
 use self::originals::Originals;
 use super::commit::commit;
+use super::commit_wait::CommitWait;
 use super::idle::IdleGroups;
 use super::invalid_commits::commit_of;
 use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets, by_topic};
@@ -138,6 +139,7 @@ impl Carrier {
         context: &MirrorContext,
         scope: &Scope,
         shares: &BTreeSet<Arc<str>>,
+        commit_wait: &mut CommitWait,
         records: &mut RoundRecords,
         stats: &mut RoundStats,
     ) -> Result<(), Unavailable> {
@@ -155,13 +157,12 @@ impl Carrier {
         // A group with a record is compared even if it has nothing to carry, so that its record
         // ends when a client commits.
         let carried = carried_records(context, &records.all);
-        for (_, group, _) in all_commits(&carried) {
-            in_copies.entry(Arc::clone(group)).or_default();
+        if !matches!(scope, Scope::Busy(_)) {
+            for (_, group, _) in all_commits(&carried) {
+                in_copies.entry(Arc::clone(group)).or_default();
+            }
         }
-        if !matches!(scope, Scope::All) {
-            self.idle = IdleGroups::default();
-        }
-        self.idle.leave_out(&mut in_copies);
+        self.idle.leave_out_of(scope, &mut in_copies);
 
         let mut own_stats = RoundStats::default();
         let originals = &mut self.originals;
@@ -173,12 +174,9 @@ impl Carrier {
 
         let mut pending = self.pending(&in_copies, &at_destination, &carried);
         leave_out_active(context, &mut pending, &at_destination, &mut own_stats).await;
-        let commits = self
+        let mut commits = self
             .choose_commits(context, pending, &at_destination, &mut own_stats)
             .await;
-
-        let changes = record_changes(&carried, &commits, &at_destination);
-        records.write(changes).await?;
 
         if own_stats.failed == 0 && own_stats.denied.is_empty() {
             let settled = in_copies.iter();
@@ -186,6 +184,16 @@ impl Carrier {
                 self.idle.found_equal(group, offsets);
             }
         }
+
+        // The group can have written its results to the topics of this mirror.
+        commit_wait
+            .update(context, scope, &commits, &at_destination, stats)
+            .await;
+        hold_back(context, commit_wait, &mut commits, &at_destination, stats).await;
+        commit_wait.record(context).await?;
+
+        let changes = record_changes(&carried, &commits, &at_destination);
+        records.write(changes).await?;
 
         // The records alone say which carried commits are ours.
         let mut untracked = OurOffsets::new();
@@ -312,6 +320,31 @@ impl Carrier {
             context.destination.tools().remedy(&["Read"], &resources)
         ))
     }
+}
+
+/// Replaces the commits that must wait, and drops those that the destination has then.
+async fn hold_back(
+    context: &MirrorContext,
+    commit_wait: &mut CommitWait,
+    commits: &mut OffsetsByGroup,
+    at_destination: &DestinationGroups,
+    stats: &mut RoundStats,
+) {
+    let names: BTreeSet<_> = commits.values().flat_map(Offsets::keys).cloned().collect();
+    let (logs, _) = logs(&context.destination, names.clone(), context.request_timeout).await;
+    if let Some(name) = names.iter().find(|name| !logs.contains_key(*name)) {
+        stats.note_retriable(format!("the destination gives no start of {name}"));
+    }
+
+    commits.retain(|group, offsets| {
+        let Some(current) = at_destination.get(group).map(|current| &current.offsets) else {
+            return false;
+        };
+        offsets.retain(|name, _| logs.contains_key(name));
+        commit_wait.hold_back(group, offsets, current, &logs, stats);
+        offsets.retain(|name, commit| current.get(name) != Some(commit));
+        !offsets.is_empty()
+    });
 }
 
 /// The records about commits in topics that are no copies of this mirror.

@@ -1,0 +1,317 @@
+//! Decides which commits of the source may be written at the destination: those whose marks the
+//! copies have reached. Must not read a cluster, nor know the commits.
+//!
+//! An application commits its input after its output was acknowledged. So the output lies below
+//! the high watermarks that are read after the commit: the *marks* of this commit. If a commit is
+//! written only when all copies have reached its marks, a failover repeats work and skips none.
+//!
+//! truemirror does not know the outputs of a group, so one partition holds back the commits of all
+//! groups. To bound that, a partition can be *released*: commits then *pass* its marks, and its
+//! topic is named to the operator until the copy has reached them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::types::TopicPartition;
+
+/// The most marks of a partition. A further one replaces the offset of the newest, which only makes
+/// a commit wait longer.
+const MOST_MARKS: usize = 128;
+
+/// The marks that the copies of one mirror have not reached. `T` is a point in time.
+#[derive(Debug)]
+pub struct Marks<T> {
+    behind: BTreeMap<TopicPartition, Behind<T>>,
+}
+
+/// A partition with at least one mark that its copy has not reached.
+#[derive(Debug)]
+struct Behind<T> {
+    /// The oldest comes first.
+    marks: VecDeque<Mark<T>>,
+    /// The partition is in its first copy, or gets no records.
+    is_exempt: bool,
+    /// The partition holds nothing back until it has reached the marks up to this time.
+    released_until: Option<T>,
+    /// Commits have passed the marks up to this time.
+    passed_until: Option<T>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Mark<T> {
+    /// When the commits of this mark were read.
+    read_at: T,
+    /// `None` until the source has answered. A later high watermark serves too, because it is not
+    /// lower.
+    offset: Option<i64>,
+}
+
+impl<T: Copy + Ord> Behind<T> {
+    fn oldest(&self) -> Option<T> {
+        self.marks.front().map(|mark| mark.read_at)
+    }
+
+    fn is_released(&self) -> bool {
+        self.oldest() <= self.released_until
+    }
+}
+
+impl<T> Default for Marks<T> {
+    fn default() -> Self {
+        Self {
+            behind: BTreeMap::new(),
+        }
+    }
+}
+
+impl<T: Copy + Ord> Marks<T> {
+    pub fn is_empty(&self) -> bool {
+        self.behind.is_empty()
+    }
+
+    /// The partitions with a mark that is not reached.
+    pub fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.behind.keys()
+    }
+
+    /// The partitions whose high watermark must be read.
+    pub fn unread(&self) -> impl Iterator<Item = &TopicPartition> {
+        let partitions = self.behind.iter();
+        partitions
+            .filter(|(_, behind)| behind.marks.iter().any(|mark| mark.offset.is_none()))
+            .map(|(name, _)| name)
+    }
+
+    /// The partitions that hold commits back, each with the time of the oldest of these commits.
+    pub fn holders(&self) -> impl Iterator<Item = (&TopicPartition, T)> {
+        let partitions = self.behind.iter();
+        partitions
+            .filter(|(_, behind)| !behind.is_exempt && !behind.is_released())
+            .filter_map(|(name, behind)| Some((name, behind.oldest()?)))
+    }
+
+    /// The partitions whose copies can lack the output of a commit that was written.
+    pub fn passed(&self) -> impl Iterator<Item = &TopicPartition> {
+        let partitions = self.behind.iter();
+        partitions
+            .filter(|(_, behind)| behind.oldest() <= behind.passed_until)
+            .map(|(name, _)| name)
+    }
+
+    /// New commits were read at `read_at`, so the partition needs another mark.
+    pub fn expect(&mut self, name: &TopicPartition, read_at: T) {
+        self.with_new_mark(name, read_at);
+    }
+
+    /// An earlier process has passed unknown marks of the partition. None of them lies above the
+    /// next high watermark.
+    pub fn expect_passed(&mut self, name: &TopicPartition, now: T) {
+        let behind = self.with_new_mark(name, now);
+        behind.released_until = Some(now);
+        behind.passed_until = Some(now);
+    }
+
+    fn with_new_mark(&mut self, name: &TopicPartition, read_at: T) -> &mut Behind<T> {
+        let behind = self.behind.entry(name.clone()).or_insert_with(|| Behind {
+            marks: VecDeque::with_capacity(1),
+            is_exempt: false,
+            released_until: None,
+            passed_until: None,
+        });
+
+        let is_full = behind.marks.len() >= MOST_MARKS;
+        match behind.marks.back_mut() {
+            Some(newest) if is_full || newest.offset.is_none() => newest.offset = None,
+            _ => behind.marks.push_back(Mark {
+                read_at,
+                offset: None,
+            }),
+        }
+        behind
+    }
+
+    /// Takes a high watermark of the source that was requested after the last expected mark.
+    pub fn set_high_watermark(&mut self, name: &TopicPartition, high_watermark: i64) {
+        let marks = self.behind.get_mut(name).map(|behind| &mut behind.marks);
+        for mark in marks.into_iter().flatten() {
+            // A source that has lost its tail ends below its earlier marks, which no copy can
+            // reach then.
+            let offset = mark.offset.unwrap_or(high_watermark);
+            mark.offset = Some(offset.min(high_watermark));
+        }
+    }
+
+    /// The copy of the partition has all offsets below `end`.
+    pub fn set_copy_end(&mut self, name: &TopicPartition, end: i64) {
+        let Some(behind) = self.behind.get_mut(name) else {
+            return;
+        };
+
+        behind.is_exempt = false;
+        let is_reached = |mark: &Mark<T>| mark.offset.is_some_and(|offset| offset <= end);
+        while behind.marks.front().is_some_and(is_reached) {
+            behind.marks.pop_front();
+        }
+        if behind.marks.is_empty() {
+            self.behind.remove(name);
+        }
+    }
+
+    /// The partition is in its first copy, or gets no records. It holds nothing back, and a repair
+    /// can replace its log, so its high watermark is read again later.
+    pub fn set_exempt(&mut self, name: &TopicPartition) {
+        if let Some(behind) = self.behind.get_mut(name) {
+            behind.is_exempt = true;
+            behind.marks.truncate(1);
+            behind.marks.iter_mut().for_each(|mark| mark.offset = None);
+        }
+    }
+
+    /// Releases the exempt partitions, and those that are overdue by the time of their oldest mark.
+    /// Returns the time of the oldest commits that must still wait. The caller may write all
+    /// earlier commits, once it has recorded the [passed](Self::passed) partitions.
+    pub fn release(
+        &mut self,
+        now: T,
+        is_overdue: impl Fn(&TopicPartition, T) -> bool,
+    ) -> Option<T> {
+        for (name, behind) in &mut self.behind {
+            if behind.is_exempt || behind.oldest().is_some_and(|at| is_overdue(name, at)) {
+                behind.released_until = Some(now);
+            }
+            if behind.is_released() {
+                behind.passed_until = Some(now);
+            }
+        }
+        self.holders().map(|(_, read_at)| read_at).min()
+    }
+
+    /// A commit has passed all marks, although their partitions still hold other commits back.
+    pub fn pass_all(&mut self, now: T) {
+        for behind in self.behind.values_mut() {
+            behind.passed_until = Some(now);
+        }
+    }
+
+    /// Forgets the partitions that do not fit.
+    pub fn retain(&mut self, fits: impl Fn(&TopicPartition) -> bool) {
+        self.behind.retain(|name, _| fits(name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    const LIMIT: u32 = 60;
+
+    fn output() -> TopicPartition {
+        TopicPartition::new("invoices", 0)
+    }
+
+    /// A round with new commits. Returns the time of the oldest commits that wait, and whether the
+    /// topic is named. Without a `copy_end` the partition is exempt.
+    fn round(
+        marks: &mut Marks<u32>,
+        now: u32,
+        high_watermark: Option<i64>,
+        copy_end: Option<i64>,
+    ) -> (Option<u32>, bool) {
+        marks.expect(&output(), now);
+        if let Some(high_watermark) = high_watermark {
+            marks.set_high_watermark(&output(), high_watermark);
+        }
+        match copy_end {
+            Some(end) => marks.set_copy_end(&output(), end),
+            None => marks.set_exempt(&output()),
+        }
+
+        let waiting_from = marks.release(now, |_, read_at| read_at + LIMIT <= now);
+        (waiting_from, marks.passed().next().is_some())
+    }
+
+    #[test]
+    fn a_partition_holds_commits_back_up_to_the_limit_and_then_until_it_has_caught_up() {
+        let mut marks = Marks::default();
+        // (case, time, high watermark, end of the copy, oldest waiting commits, is named)
+        for (case, now, high_watermark, copy_end, waiting_from, is_named) in [
+            ("equal logs", 0, Some(10), Some(10), None, false),
+            ("a lag", 1, Some(20), Some(15), Some(1), false),
+            ("a steady lag", 2, Some(30), Some(25), Some(2), false),
+            ("a silent source", 3, None, Some(30), Some(3), false),
+            ("a later answer", 4, Some(50), Some(45), Some(3), false),
+            (
+                "just below the limit",
+                62,
+                Some(60),
+                Some(45),
+                Some(3),
+                false,
+            ),
+            ("the limit", 63, Some(70), Some(45), None, true),
+            ("not caught up", 64, Some(80), Some(65), None, true),
+            ("caught up", 65, Some(90), Some(70), Some(64), true),
+            (
+                "passed marks reached",
+                66,
+                Some(99),
+                Some(80),
+                Some(65),
+                false,
+            ),
+            ("a lost tail", 67, Some(80), Some(80), None, false),
+            ("paused", 68, Some(85), None, None, true),
+            ("resumed", 69, Some(95), Some(90), None, true),
+            ("caught up again", 70, Some(99), Some(95), Some(70), false),
+        ] {
+            let outcome = round(&mut marks, now, high_watermark, copy_end);
+            assert_eq!(outcome, (waiting_from, is_named), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_new_process_names_a_passed_partition_until_its_copy_has_the_present_end() {
+        let mut marks = Marks::default();
+        marks.expect_passed(&output(), 0);
+        assert_eq!(round(&mut marks, 0, Some(10), Some(9)), (None, true));
+        assert_eq!(round(&mut marks, 1, Some(20), Some(10)), (Some(1), false));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(7),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        /// Each step has a pause, new records, copied records, and a chance of a fault.
+        #[test]
+        fn a_written_commit_has_its_output_at_the_copy_or_its_topic_is_named(
+            steps in prop::collection::vec((0..3_u32, 0..9_i64, 0..8_i64, 0..40_u8), 1..400),
+        ) {
+            let mut marks = Marks::default();
+            let mut output_ends = Vec::new();
+            let (mut now, mut source_end, mut copy_end, mut written_end) = (0, 0, 0, 0);
+
+            for (pause, new, copied, fault) in steps {
+                now += pause;
+                source_end += new;
+                copy_end = source_end.min(copy_end + copied);
+                output_ends.push((now, source_end));
+
+                let high_watermark = (fault > 3).then_some(source_end);
+                let shown_end = (fault != 39).then_some(copy_end);
+                let (waiting_from, is_named) = round(&mut marks, now, high_watermark, shown_end);
+
+                let written = output_ends
+                    .iter()
+                    .filter(|(read_at, _)| waiting_from.is_none_or(|from| *read_at < from));
+                written_end = written.map(|(_, end)| *end).fold(written_end, i64::max);
+                prop_assert!(written_end <= copy_end || is_named);
+                prop_assert!(waiting_from.is_none_or(|from| now < from + LIMIT));
+            }
+        }
+    }
+}

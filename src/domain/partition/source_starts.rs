@@ -1,0 +1,110 @@
+//! Remembers since when the source's log starts at which offset, so that the copy can follow late.
+//! Must not remove a record.
+//!
+//! An application can delete its input as soon as it has committed it. The copy of this commit
+//! waits for the application's output (`groups::marks`). Until it is written, a group at the
+//! destination still needs the deleted records.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::TimePoint;
+
+/// The delay is divided into this many steps, which bounds the memory. A start can therefore be
+/// followed one step late.
+const STEPS: u32 = 16;
+
+/// The log starts of one source partition that its copy has not followed yet. `T` is a point in
+/// time.
+#[derive(Debug)]
+pub struct SourceStarts<T> {
+    /// The oldest and lowest comes first.
+    seen: VecDeque<SeenStart<T>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SeenStart<T> {
+    offset: i64,
+    at: T,
+}
+
+impl<T> Default for SourceStarts<T> {
+    fn default() -> Self {
+        Self {
+            seen: VecDeque::new(),
+        }
+    }
+}
+
+impl<T: TimePoint> SourceStarts<T> {
+    /// The source has answered at `heard_at`, and its log starts at `start`. Returns the highest
+    /// start that it has had `delay` before.
+    ///
+    /// The delay counts only up to the last answer. No commit is copied from a dead source, so no
+    /// record may go while the operator decides about a failover.
+    pub fn delayed(&mut self, start: i64, heard_at: T, delay: Duration) -> Option<i64> {
+        // A new leader can show a lower start, and a new topic has other offsets.
+        self.seen.retain(|seen| seen.offset <= start);
+
+        let newest = self.seen.back();
+        if newest
+            .is_none_or(|newest| newest.offset < start && newest.at + delay / STEPS <= heard_at)
+        {
+            self.seen.push_back(SeenStart {
+                offset: start,
+                at: heard_at,
+            });
+        }
+
+        let is_due = |seen: &&SeenStart<T>| seen.at + delay <= heard_at;
+        let due = self.seen.iter().rfind(is_due)?.offset;
+        self.seen.retain(|seen| seen.offset >= due);
+        Some(due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DELAY: Duration = Duration::from_secs(80);
+
+    #[test]
+    fn a_start_is_due_when_the_source_has_answered_for_the_whole_delay() {
+        let mut starts = SourceStarts::default();
+        // (case, start, time of the last answer, due start)
+        for (case, start, heard_at, due) in [
+            ("a first start", 10, 0, None),
+            ("a higher start", 20, 30, None),
+            ("a dead source", 20, 30, None),
+            ("the end of the first delay", 20, 80, Some(10)),
+            ("the end of the second delay", 30, 110, Some(20)),
+            ("a lower start", 5, 120, None),
+            ("the end of its delay", 5, 200, Some(5)),
+        ] {
+            let found = starts.delayed(start, Duration::from_secs(heard_at), DELAY);
+            assert_eq!(found, due, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_start_that_rises_all_the_time_is_followed_with_bounded_memory() {
+        let mut starts = SourceStarts::default();
+        for second in 0..1_000_u32 {
+            let start = i64::from(second);
+            let due = starts.delayed(start, Duration::from_secs(second.into()), DELAY);
+            let behind = start - due.unwrap_or(-1);
+            assert!(second < 80 || (80..=85).contains(&behind), "{second}");
+            assert!(starts.seen.len() <= 17);
+        }
+    }
+
+    #[test]
+    fn without_a_delay_each_start_is_due_at_once() {
+        let mut starts = SourceStarts::default();
+        for start in [1, 2, 3] {
+            let due = starts.delayed(start, Duration::ZERO, Duration::ZERO);
+            assert_eq!(due, Some(start));
+        }
+    }
+}

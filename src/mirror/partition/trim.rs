@@ -1,0 +1,111 @@
+//! Finds the offset up to which the first records of a copy may be removed now. Must not send a
+//! request. `domain::partition::SourceStarts` says why a copy follows the source's start late.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::partition::{State, Trim};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::switch::SwitchStep;
+
+use super::Partition;
+use crate::context::Context;
+
+/// A trim waits at most this long for the next round of groups, so that a long interval does not
+/// fill the destination's disks.
+const LONGEST_ROUND_WAIT: Duration = Duration::from_secs(120);
+
+/// How long after the source the copy of a topic loses its first records.
+fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
+    let groups = &cx.parts.config.groups;
+    if !groups.sync || groups.max_wait.is_zero() {
+        return Duration::ZERO;
+    }
+
+    // One round finds the commit in front of the deletion, and a later round writes it.
+    let for_rounds = groups.interval.saturating_mul(2).min(LONGEST_ROUND_WAIT);
+
+    // A new group gets a record in its first round, so its topic has the whole delay in time.
+    if cx.parts.states.model().has_commits(&cx.name, topic) {
+        for_rounds.saturating_add(groups.max_wait)
+    } else {
+        for_rounds
+    }
+}
+
+impl Partition {
+    /// The start that the copy should get now, if this process may remove records.
+    pub(crate) fn trim_target(&mut self, cx: &Context) -> Option<i64> {
+        let recorded = self.recorded.value().state;
+        let target = match self.state() {
+            State::Copying { .. } => {
+                let wanted = self.state().wanted_start(&self.logs, recorded)?;
+                if self.is_switching(cx) {
+                    wanted
+                } else {
+                    wanted.min(self.delayed_start(cx)?)
+                }
+            }
+            state => state
+                .wanted_start(&self.logs, recorded)
+                .or_else(|| self.start_after_gap())
+                .or_else(|| self.start_at_switch(cx))?,
+        };
+
+        let is_ahead = Some(target) > self.logs.destination_start;
+        (is_ahead && self.may_trim(cx)).then_some(target)
+    }
+
+    /// True if the stop of a switch must first give the copy the start of the source.
+    pub(crate) fn owes_trim(&self, cx: &Context) -> bool {
+        self.start_at_switch(cx).is_some() && self.may_trim(cx)
+    }
+
+    fn may_trim(&self, cx: &Context) -> bool {
+        let is_due = match self.state().trim() {
+            Trim::Idle => true,
+            Trim::InFlight => false,
+            Trim::Refused { until } => until <= Instant::now(),
+        };
+
+        // A target is only valid for the owner, and for the two topics whose logs were compared.
+        // During a takeover, no broker of the destination leads the partition.
+        is_due
+            && cx.ownership.holds(self.name())
+            && self.has_same_topics(cx)
+            && !self.takeover.is_led()
+    }
+
+    /// The highest start of the source that no group at the destination still needs to be below.
+    fn delayed_start(&mut self, cx: &Context) -> Option<i64> {
+        let start = self.logs.source_start?;
+        let delay = trim_delay(&self.name.topic, cx);
+        let heard_at = self.source.responded_at();
+        let delayed = self.source_starts.delayed(start, heard_at, delay);
+
+        // The fillers of a gap never wait. The operator hears of the missing records in any case.
+        let gap_end = self.recorded.data_loss().gap.map(|(_, end)| end);
+        delayed.max(gap_end)
+    }
+
+    /// True once a switch has found the source quiet, and all of its records copied. No commit waits
+    /// then, so no group needs a record that the source has removed.
+    fn is_switching(&self, cx: &Context) -> bool {
+        let switch = cx.parts.states.model().switch(&cx.name);
+        switch.is_some_and(|switch| {
+            switch.step >= SwitchStep::Commits && switch.has(&self.name.topic)
+        })
+    }
+
+    /// The start of the source, if the stop of a switch has overtaken the trim up to it.
+    fn start_at_switch(&self, cx: &Context) -> Option<i64> {
+        if self.state().stop()?.is_last() {
+            return None;
+        }
+
+        let as_copying = self.state().copying();
+        let wanted = as_copying.wanted_start(&self.logs, PartitionState::Mirroring)?;
+        self.is_switching(cx).then_some(wanted)
+    }
+}

@@ -1,0 +1,164 @@
+//! A disaster under applications that turn input into output. Afterwards each input that the standby
+//! has got is in the output there or is read again, unless `failover` names the output.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+
+use super::Operator;
+use crate::chance::{chance, millis_below, one_of};
+use crate::journey::deployment::Outcome;
+use crate::journey::pipeline::{Pipeline, STAGES};
+use crate::journey::statements::{findings, has_stopped, verdicts};
+use crate::journey::world::{Events, World};
+
+/// The words of the finding before and after a failover.
+const WARNING: &str = "can skip work";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trouble {
+    /// All transactions are shorter than the wait, and nothing fails. No topic may be named.
+    None,
+    /// Processes are killed, and brokers go down.
+    Faults,
+    /// The same, and a transaction can outlast the wait.
+    LongTransactions,
+    /// The same, and an output is paused.
+    Pause,
+}
+
+fn is_named(topic: &str, stop: &Outcome) -> bool {
+    let mut lines = stop.errors.lines();
+    lines.any(|line| line.contains(WARNING) && line.contains(topic))
+}
+
+impl<'w> Operator<'w> {
+    pub(in crate::journey) async fn lose_source_of_pipeline(world: &'w World) {
+        let operator = Self::new(world);
+        let mirror = &world.mirrors[0];
+        let [source, standby] = [&world.clusters[0], &world.clusters[1]];
+
+        let trouble = one_of(&[
+            Trouble::None,
+            Trouble::None,
+            Trouble::Faults,
+            Trouble::LongTransactions,
+            Trouble::Pause,
+        ]);
+        let longest_transaction = match trouble {
+            Trouble::LongTransactions => Duration::from_secs(40),
+            _ => Duration::from_secs(14),
+        };
+        mirror.borrow_mut().fill_method = None;
+        mirror.borrow_mut().groups = one_of(&[
+            r#"max_wait = "20s""#,
+            r#"max_wait = "20s", interval = "3s""#,
+        ]);
+        info!(?trouble, "the pipeline starts");
+
+        // The world needs one topic of its own applications, which stay quiet.
+        world.applications.borrow_mut().add_topic_with(&[]);
+        let pipeline = RefCell::new(Pipeline::new(source, longest_transaction));
+        let work = async {
+            loop {
+                sleep(millis_below(400)).await;
+                pipeline.borrow_mut().step();
+                pipeline.borrow().purge(standby);
+            }
+        };
+        tokio::select! {
+            () = work => {}
+            () = Box::pin(operator.run_until_disaster(trouble)) => {}
+        }
+
+        let is_calm = trouble == Trouble::None && !world.is_disturbed_since(0);
+        let has_died = chance(80);
+        if has_died {
+            operator.lose_sources(&[mirror]).await;
+            // The operator can take longer for the decision than the owners delay their trims.
+            sleep(millis_below(one_of(&[1_000, 90_000]))).await;
+        }
+        if chance(20) {
+            mirror.borrow_mut().kill_all();
+        }
+
+        let words = "failover --all --yes --wait";
+        let stop = operator.repeat_command(mirror, words, has_stopped).await;
+        let named_later = operator.topics_in_status().await;
+
+        for stage in STAGES {
+            let skipped = pipeline.borrow().skipped_work(stage, standby);
+            let is_named = is_named(stage.output, &stop);
+            assert!(
+                skipped.is_empty() || is_named,
+                "{} skips the orders {skipped:?}, and failover does not name {}",
+                stage.group,
+                stage.output
+            );
+            assert!(
+                skipped.is_empty() || named_later.contains(stage.output),
+                "status does not name {} after the failover",
+                stage.output
+            );
+            assert!(
+                !is_calm || !is_named,
+                "failover names {} without a cause",
+                stage.output
+            );
+        }
+    }
+
+    async fn run_until_disaster(&self, trouble: Trouble) {
+        let mirror = &self.world.mirrors[0];
+        let standby = &self.world.clusters[1];
+
+        mirror.borrow_mut().is_installed = true;
+        self.repeat_until_ok(async || {
+            let is_ready = Pipeline::has_all_commits(standby);
+            is_ready
+                .then_some(())
+                .ok_or_else(|| "a group gets no commit".into())
+        })
+        .await;
+
+        if trouble == Trouble::None {
+            // The first copy names its topics, until it has caught up.
+            self.repeat_until_ok(async || match self.topics_in_status().await {
+                named if named.is_empty() => Ok(()),
+                named => Err(format!("status still names {named}")),
+            })
+            .await;
+        } else {
+            self.world.events.set(Events::Kills);
+        }
+        sleep(millis_below(90_000)).await;
+
+        if trouble == Trouble::Pause {
+            let words = format!("pause --topics {}", one_of(&STAGES).output);
+            self.repeat_command(mirror, &words, Outcome::is_done).await;
+            sleep(millis_below(10_000)).await;
+        }
+    }
+
+    /// The topics of the findings `commits-ahead`, as one text.
+    async fn topics_in_status(&self) -> String {
+        let mirror = &self.world.mirrors[0];
+        let has_verdict = |status: &Outcome| {
+            let verdicts = verdicts(status).unwrap_or_default();
+            let mut findings = verdicts.iter().flat_map(findings);
+            !verdicts.is_empty() && findings.all(|finding| finding["code"] != "states-unread")
+        };
+        let status = self
+            .repeat_command(mirror, "status --json", has_verdict)
+            .await;
+
+        let verdicts = verdicts(&status).unwrap();
+        let findings = verdicts.iter().flat_map(findings);
+        findings
+            .filter(|finding| finding["code"] == "commits-ahead")
+            .map(|finding| finding["topics"].to_string())
+            .collect()
+    }
+}

@@ -1,0 +1,200 @@
+//! Reads the marks of commits at the source, and how far the copies have come. Must not decide
+//! which commits wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
+use truemirror_domain::groups::marks::Marks;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
+
+use super::scope::receives_records;
+use crate::jobs::context::MirrorContext;
+
+/// A silent broker must not delay the commits that need no mark for longer.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The state of a partition, as far as it matters to the marks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyState {
+    /// Records are copied. The first copy lasts up to this offset.
+    Running {
+        first_end: i64,
+    },
+    /// The partition is PAUSED or FAILED, or its copy has not begun.
+    Halted,
+    /// The topic is being stopped, and the copy can still grow behind this offset.
+    Stopping {
+        copied_end: i64,
+    },
+    Stopped {
+        copied_end: i64,
+    },
+}
+
+pub(super) type CopyStates = BTreeMap<TopicPartition, CopyState>;
+
+/// The states of all partitions of the mirror, except those of the `left_out` topics.
+pub(super) fn copy_states(context: &MirrorContext, left_out: &BTreeSet<Arc<str>>) -> CopyStates {
+    let model = context.states.model();
+    let mirror = &context.mirror;
+    let mut desired_states = model.pick_topics(mirror, |topic| Some(topic.desired));
+    desired_states.retain(|topic, _| !left_out.contains(topic));
+    let first_ends = model.first_ends(mirror);
+
+    let mut states = CopyStates::new();
+    for (key, value) in model.partitions_of(mirror) {
+        let TopicPartition { topic, partition } = &key.partition;
+        if left_out.contains(topic) {
+            continue;
+        }
+
+        let state = match desired_states.get(topic) {
+            Some(DesiredState::Stopped) if value.state == PartitionState::Stopped => {
+                let copied_end = recorded_end(context, &key);
+                CopyState::Stopped { copied_end }
+            }
+            Some(DesiredState::Stopped) => {
+                let copied_end = model.history(&key).map_or(0, |turn| turn.copied_end);
+                CopyState::Stopping { copied_end }
+            }
+            Some(DesiredState::Mirroring) | None if receives_records(&value) => {
+                let first_end = first_ends.get(topic).and_then(|ends| ends.get(partition));
+                let first_end = first_end.copied().unwrap_or(0);
+                CopyState::Running { first_end }
+            }
+            Some(DesiredState::Mirroring | DesiredState::Paused) | None => CopyState::Halted,
+        };
+        states.insert(key.partition, state);
+    }
+
+    // The source can have partitions without a state yet.
+    let at_source = context.source.leaders();
+    for topic in desired_states.keys() {
+        let known = at_source.topics.get(topic).into_iter();
+        for partition in known.flat_map(|known| known.partitions.keys()) {
+            let name = TopicPartition::of(topic, *partition);
+            states.entry(name).or_insert(CopyState::Halted);
+        }
+    }
+    states
+}
+
+/// The end of the copied records of a stopped partition. Its log can be longer: the control record
+/// of the stop and the records of clients are no copies.
+fn recorded_end(context: &MirrorContext, key: &MirrorPartition) -> i64 {
+    let model = context.states.model();
+    let of_history = model.history(key).map(|turn| turn.copied_end);
+
+    // A topic without an id has no history.
+    let of_stop = || Some(model.last_mirror(key)?.last_mirror_offset);
+    of_history.or_else(of_stop).unwrap_or(0)
+}
+
+/// Reads the high watermarks that `marks` lacks. Returns false if the source has not given all.
+pub(super) async fn read_marks(
+    context: &MirrorContext,
+    states: &CopyStates,
+    marks: &mut Marks<Instant>,
+) -> bool {
+    let is_needed = |name: &&TopicPartition| states.get(*name) != Some(&CopyState::Halted);
+    let unread: Vec<_> = marks.unread().filter(is_needed).cloned().collect();
+
+    // A partition that the source no longer has holds no record for a copy.
+    let absent = absent_partitions(&context.source, &unread).await;
+    let mut ends = high_watermarks(&context.source, &unread).await;
+    ends.extend(absent.into_iter().map(|name| (name, 0)));
+
+    for (name, end) in &ends {
+        marks.set_high_watermark(name, *end);
+    }
+    ends.len() == unread.len()
+}
+
+/// Looks up the partitions without a known leader, and returns those that the cluster lacks.
+async fn absent_partitions(cluster: &Cluster, names: &[TopicPartition]) -> Vec<TopicPartition> {
+    let known = cluster.leaders();
+    let mut unknown = names.to_vec();
+    unknown.retain(|name| known.leader(name).is_none());
+    if unknown.is_empty() {
+        return unknown;
+    }
+
+    let topics: BTreeSet<_> = unknown.iter().map(|name| Arc::clone(&name.topic)).collect();
+    let refresh = cluster.refresh(Topics::Named(topics.into_iter().collect()));
+    let Ok(Ok(metadata)) = timeout(BROKER_TIMEOUT, refresh).await else {
+        return Vec::new();
+    };
+
+    unknown.retain(|name| match metadata.topics.get(&name.topic) {
+        Some(topic) if topic.error.is_none() => !topic.partitions.contains_key(&name.partition),
+        _ => metadata.id_of(&name.topic).is_none(),
+    });
+    unknown
+}
+
+/// Tells `marks` how far the copies of its partitions have come, and renews `states`. Returns false
+/// if the destination has not given all ends.
+pub(super) async fn read_copy_ends(
+    context: &MirrorContext,
+    left_out: &BTreeSet<Arc<str>>,
+    states: &mut CopyStates,
+    marks: &mut Marks<Instant>,
+) -> bool {
+    let is_running =
+        |name: &&TopicPartition| matches!(states.get(*name), Some(CopyState::Running { .. }));
+    let running: Vec<_> = marks.partitions().filter(is_running).cloned().collect();
+    let ends = high_watermarks(&context.destination, &running).await;
+
+    // A stop can have begun during the requests, and its control record is no copy.
+    *states = copy_states(context, left_out);
+    for (name, state) in &*states {
+        match (*state, ends.get(name)) {
+            (CopyState::Running { first_end }, Some(end)) if *end >= first_end => {
+                marks.set_copy_end(name, *end);
+            }
+            (CopyState::Running { .. }, None) => {}
+            (CopyState::Running { .. } | CopyState::Halted, _) => marks.set_exempt(name),
+            (CopyState::Stopping { copied_end } | CopyState::Stopped { copied_end }, _) => {
+                marks.set_copy_end(name, copied_end);
+            }
+        }
+    }
+    ends.len() == running.len()
+}
+
+/// Leaves out a partition whose leader does not give its high watermark in time.
+async fn high_watermarks(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+) -> BTreeMap<TopicPartition, i64> {
+    let request_timeout = cluster.options().request_timeout;
+    let kinds = [OffsetKind::HighWatermark];
+    let log_ends = LogEnds::new(cluster, Lane::Groups, request_timeout, kinds);
+
+    let leaders = by_leader(cluster, names);
+    let requests = leaders
+        .iter()
+        .map(|(leader, partitions)| timeout(BROKER_TIMEOUT, log_ends.at(*leader, partitions)));
+    let responses = join_all(requests).await;
+
+    let mut ends = BTreeMap::new();
+    for (partitions, response) in leaders.into_values().zip(responses) {
+        for ((name, _), result) in partitions.into_iter().zip(response.unwrap_or_default()) {
+            ends.extend(result.ok().map(|[end]| (name, end)));
+        }
+    }
+
+    // A partition may have another leader.
+    if ends.len() < names.len() {
+        cluster.request_refresh();
+    }
+    ends
+}

@@ -1,0 +1,189 @@
+//! The commits of the source that wait for their marks. Must not send a request. Must not decide
+//! when the marks are reached: `domain::groups::marks` does.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::consumer_groups::offsets::Committed;
+
+use super::invalid_commits::commit_of;
+
+/// The most waiting commits of a group in a partition. A further one replaces the newest.
+const MOST_COMMITS: usize = 64;
+
+/// True if the source's commit stands for work that the group's commit at the destination does not
+/// stand for. Consumers that work in parallel list finished records in the metadata, so new
+/// metadata counts too. A lower offset only repeats records.
+pub(super) fn is_ahead(source: &Committed, destination: Option<&Committed>) -> bool {
+    destination
+        .is_none_or(|destination| source.offset >= destination.offset && source != destination)
+}
+
+/// A commit as one round has read it.
+#[derive(Debug)]
+pub(super) struct ReadCommit {
+    pub(super) commit: Committed,
+    pub(super) read_at: Instant,
+    /// The group did not have this commit at that time. `None` if this process had not asked yet.
+    pub(super) made_after: Option<Instant>,
+}
+
+/// The commits of one group in one partition that are ahead of the destination.
+#[derive(Debug, Default)]
+pub(super) struct CommitQueue {
+    /// The newest commit that may be written.
+    cleared: Option<Committed>,
+    /// The oldest comes first.
+    waiting: VecDeque<ReadCommit>,
+    /// When a round last found the group ahead of the destination.
+    seen_at: Option<Instant>,
+}
+
+impl CommitQueue {
+    /// A round has found the group at `offset`. Higher commits are forgotten: the group was moved
+    /// back, and must read these records again.
+    pub(super) fn see(&mut self, offset: i64, now: Instant) {
+        self.seen_at = Some(now);
+        self.cleared.take_if(|cleared| cleared.offset > offset);
+        self.waiting.retain(|read| read.commit.offset <= offset);
+    }
+
+    /// Adds a commit. Returns false if an earlier round has read it already.
+    pub(super) fn push(&mut self, mut read: ReadCommit) -> bool {
+        let newest = self.waiting.back().map(|newest| &newest.commit);
+        if newest.or(self.cleared.as_ref()) == Some(&read.commit) {
+            return false;
+        }
+
+        if self.waiting.len() >= MOST_COMMITS
+            && let Some(replaced) = self.waiting.pop_back()
+        {
+            read.made_after = replaced.made_after;
+        }
+        self.waiting.push_back(read);
+        true
+    }
+}
+
+/// By group and partition.
+#[derive(Debug, Default)]
+pub(super) struct WaitingCommits(BTreeMap<Arc<str>, BTreeMap<TopicPartition, CommitQueue>>);
+
+impl WaitingCommits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn queue(&mut self, group: &Arc<str>, name: &TopicPartition) -> &mut CommitQueue {
+        let queues = self.0.entry(Arc::clone(group)).or_default();
+        queues.entry(name.clone()).or_default()
+    }
+
+    /// For each group and partition with waiting commits: the oldest of them.
+    pub(super) fn oldest(&self) -> impl Iterator<Item = (&Arc<str>, &TopicPartition, &ReadCommit)> {
+        self.0.iter().flat_map(|(group, queues)| {
+            let queues = queues.iter();
+            queues.filter_map(move |(name, queue)| Some((group, name, queue.waiting.front()?)))
+        })
+    }
+
+    /// Ends the wait of the commits that were read before `waiting_from`; without it, of all.
+    pub(super) fn clear(&mut self, waiting_from: Option<Instant>) {
+        let is_cleared = |read: &ReadCommit| waiting_from.is_none_or(|from| read.read_at < from);
+        for queue in self.0.values_mut().flat_map(BTreeMap::values_mut) {
+            while queue.waiting.front().is_some_and(is_cleared) {
+                queue.cleared = queue.waiting.pop_front().map(|read| read.commit);
+            }
+        }
+    }
+
+    /// The newest commit that the group may have at the destination, where it has `current`.
+    ///
+    /// A consumer without a commit applies `auto.offset.reset`, and can skip to the end. So such a
+    /// group gets offset 0, which the caller raises to the start of the log.
+    pub(super) fn allowed(
+        &self,
+        group: &str,
+        name: &TopicPartition,
+        current: Option<&Committed>,
+    ) -> Committed {
+        let queue = self.0.get(group).and_then(|queues| queues.get(name));
+        let cleared = queue.and_then(|queue| queue.cleared.as_ref());
+        let newest = cleared.filter(|cleared| is_ahead(cleared, current));
+
+        newest.or(current).cloned().unwrap_or_else(|| commit_of(0))
+    }
+
+    /// Forgets the commits of groups that no round has found ahead `since` then, except in the
+    /// partitions that are `kept`.
+    pub(super) fn forget_unseen(&mut self, since: Instant, kept: impl Fn(&TopicPartition) -> bool) {
+        self.0.retain(|_, queues| {
+            queues.retain(|name, queue| queue.seen_at >= Some(since) || kept(name));
+            !queues.is_empty()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn commit(offset: i64, metadata: &str) -> Committed {
+        Committed {
+            offset,
+            metadata: metadata.into(),
+        }
+    }
+
+    #[test]
+    fn only_a_commit_that_stands_for_more_work_waits() {
+        for (source, destination, waits) in [
+            (commit(5, ""), None, true),
+            (commit(5, ""), Some(commit(4, "")), true),
+            (commit(5, "b"), Some(commit(5, "a")), true),
+            (commit(5, "a"), Some(commit(5, "a")), false),
+            (commit(4, "b"), Some(commit(5, "a")), false),
+        ] {
+            assert_eq!(is_ahead(&source, destination.as_ref()), waits, "{source:?}");
+        }
+    }
+
+    #[test]
+    fn a_group_gets_its_newest_cleared_commit_unless_it_was_moved_back() {
+        let (group, name) = (Arc::from("billing"), TopicPartition::new("orders", 0));
+        let begin = Instant::now();
+        let at = |second| begin + Duration::from_secs(second);
+
+        let mut commits = WaitingCommits::default();
+        for (second, offset, is_new) in
+            [(1, 10, true), (2, 20, true), (3, 20, false), (4, 30, true)]
+        {
+            let read = ReadCommit {
+                commit: commit(offset, ""),
+                read_at: at(second),
+                made_after: None,
+            };
+            assert_eq!(commits.queue(&group, &name).push(read), is_new);
+        }
+
+        let allowed = |commits: &WaitingCommits, current: Option<i64>| {
+            let current = current.map(|offset| commit(offset, ""));
+            commits.allowed(&group, &name, current.as_ref()).offset
+        };
+        commits.clear(Some(at(1)));
+        assert_eq!(allowed(&commits, None), 0);
+        assert_eq!(allowed(&commits, Some(5)), 5);
+
+        commits.clear(Some(at(4)));
+        assert_eq!(allowed(&commits, Some(5)), 20);
+        assert_eq!(allowed(&commits, Some(25)), 25);
+
+        commits.queue(&group, &name).see(15, at(5));
+        commits.clear(None);
+        assert_eq!(allowed(&commits, Some(5)), 5);
+    }
+}
