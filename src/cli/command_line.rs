@@ -17,6 +17,7 @@ use crate::operate::{
     DeleteArgs, DescribeArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs, StopArgs,
     SwitchArgs,
 };
+use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
@@ -202,6 +203,18 @@ pub enum Command {
     /// terminal.
     #[command(after_help = help::RECOVER_HELP)]
     Recover(ResumeArgs),
+    /// Send rescued records to their topic at the active cluster
+    ///
+    /// Partition, order, key, value, headers and timestamp stay, and the records get new offsets.
+    /// Each record arrives once for read_committed consumers. After a kill or an error, repeat the
+    /// command: it goes on where it was. In a compacted topic, a key that has got a record since
+    /// the failover keeps it.
+    ///
+    /// --topics takes the names of topics or of rescue topics. Only a name selects an internal
+    /// topic of Kafka Streams, Kafka Connect or a schema registry. The command deletes nothing. It
+    /// needs both clusters, but no running truemirror.
+    #[command(after_help = help::REPLAY_HELP)]
+    Replay(ReplayArgs),
     /// Forget a mirror whose topics are all stopped
     ///
     /// Removes the states of the mirror and deletes no topic. If the mirror is still in the
@@ -277,7 +290,10 @@ const GROUPS: [(&str, &str); 4] = [
     ("Set up", "init check plan run user reverse"),
     ("Watch", "status list describe verify"),
     ("Fail over", "switch stop drill strimzi"),
-    ("Repair", "recover start pause resume delete move-states"),
+    (
+        "Repair",
+        "recover replay start pause resume delete move-states",
+    ),
 ];
 
 /// Lists the commands by groups, for which clap has no headings.

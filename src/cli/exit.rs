@@ -8,7 +8,7 @@ pub const FAILED: u8 = 1;
 pub const USAGE: u8 = 2;
 /// A failover now would lose more than --max-loss or --max-lag allow.
 pub const ABOVE_LIMIT: u8 = 3;
-/// `status`: a switch would work, but an operator has tasks.
+/// `status`: a switch would work, but an operator has tasks. `replay`: keys have raced.
 pub const HAS_TASKS: u8 = 4;
 /// `stop --wait`: the topics are writable, but decided records stay at a source that answers.
 pub const INCOMPLETE: u8 = 5;

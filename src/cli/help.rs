@@ -14,7 +14,7 @@ Exit codes:
   1   refused or failed
   2   wrong usage
   3   stop: a failover now would lose more than --max-loss or --max-lag allow
-  4   status: a switch would work, but there are tasks
+  4   status: a switch would work, but there are tasks; replay: done, but keys have raced
   5   stop --wait: writable, but the copy lacks records of a source that answers
   78  bad configuration: the output lists every fault with line and column";
 
@@ -95,6 +95,14 @@ Examples:
 pub const RECOVER_HELP: &str = "\
 Example:
   truemirror recover --mirror eu-to-us --topics orders";
+
+pub const REPLAY_HELP: &str = "\
+Examples:
+  truemirror replay --all --dry-run
+  truemirror replay --topics orders --yes
+  truemirror check --grants --for replay     # prints its rights
+
+Exit codes: 0 done, 4 done but keys have raced, 1 refused or failed";
 
 pub const DELETE_HELP: &str = "\
 Example:

@@ -10,6 +10,8 @@ mod logging;
 mod move_states;
 pub mod operate;
 pub mod program;
+mod progress;
+pub mod replay;
 pub mod user;
 pub mod verify;
 

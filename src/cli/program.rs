@@ -23,6 +23,7 @@ use truemirror_terminal::output::to_json;
 use crate::call::call;
 use crate::drill::{DrillArgs, DrillError};
 use crate::logging::start_logging;
+use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 use crate::{CheckArgs, Command, CommandLine, MoveStatesArgs, PlanArgs, exit};
@@ -55,6 +56,7 @@ pub fn main(daemon: Daemon) -> ExitCode {
         Command::Check(args) => check(&args, site),
         Command::Plan(args) => plan(&args, site),
         Command::Verify(args) => verify(&args, site),
+        Command::Replay(args) => replay(&args, site),
         Command::Drill(args) => drill(&args, site, daemon),
         Command::Reverse(args) => reverse(&args, site),
         Command::Strimzi(args) => strimzi(&args, site),
@@ -201,6 +203,15 @@ fn verify(args: &VerifyArgs, site: Option<&str>) -> Result<u8, Reported> {
         .block_on(crate::verify::run(&config, args))
         .map_err(|error| failed(chain(&error)))?;
     Ok(exit::of_success(are_equal))
+}
+
+fn replay(args: &ReplayArgs, site: Option<&str>) -> Result<u8, Reported> {
+    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
+    match runtime.block_on(Box::pin(crate::replay::run(&config, args))) {
+        Ok(code) => Ok(code),
+        Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
+        Err(reason) => Err(failed(chain(&reason))),
+    }
 }
 
 fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {

@@ -15,6 +15,7 @@ pub mod names;
 pub mod partition;
 pub mod reasons;
 pub mod records;
+pub mod replay;
 #[cfg(test)]
 mod rng;
 pub mod shard;

@@ -22,20 +22,23 @@ pub fn hide_records(hide: bool) {
 
 /// Describes a record for people: key, value, timestamp in milliseconds, number of headers.
 pub fn describe(record: &Record) -> String {
-    let content = if HIDE_RECORDS.load(Ordering::Relaxed) {
-        hidden
-    } else {
-        content
-    };
-
     format!(
         "key {}, value {}, timestamp {}, {} header{}",
-        content(record.key.as_ref()),
-        content(record.value.as_ref()),
+        describe_part(record.key.as_ref()),
+        describe_part(record.value.as_ref()),
         record.timestamp,
         record.headers.len(),
         if record.headers.len() == 1 { "" } else { "s" },
     )
+}
+
+/// Describes a key or a value for people.
+pub fn describe_part(bytes: Option<&Bytes>) -> String {
+    if HIDE_RECORDS.load(Ordering::Relaxed) {
+        hidden(bytes)
+    } else {
+        content(bytes)
+    }
 }
 
 /// Shows only the length. A checksum would let a reader confirm a guessed key.

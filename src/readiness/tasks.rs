@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
 use std::sync::Arc;
 
+use tokio::time::timeout;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::rescue::{is_rescue_topic, rescue_prefix};
+use truemirror_domain::topics::applications::application_of;
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
+use truemirror_rescue::replay::{Journal, Reach, Site};
 
 use crate::Finding;
 use crate::Severity::Task;
@@ -107,40 +111,75 @@ impl MirrorView<'_> {
         records: &TopicRecords,
         acknowledged: &BTreeSet<Arc<str>>,
     ) -> Vec<Finding> {
-        let prefixes: BTreeSet<_> = records.keys().map(|name| rescue_prefix(name)).collect();
-        let belongs_to_mirror = |rescue_topic: &str| {
-            rescued_topic_name(rescue_topic).is_some_and(|topic| {
-                self.inspector.selector.selects_name(topic)
-                    || prefixes.contains(&rescue_prefix(topic))
-            })
-        };
-        let listed = self
-            .destination
-            .listing
-            .iter()
-            .flat_map(|listing| listing.topics.keys());
-        let rescue_topics: Vec<_> = listed
-            .filter(|name| is_rescue_topic(name) && belongs_to_mirror(name))
-            .filter(|name| !acknowledged.contains(*name))
-            .cloned()
-            .collect();
+        let listing = self.destination.listing.iter();
+        let mut rescued_topics = BTreeMap::new();
+        for name in listing.flat_map(|listing| listing.topics.keys()) {
+            if let Some(topic) = rescued_topic(name, records.keys())
+                && (records.contains_key(topic) || self.inspector.selector.selects_name(topic))
+                && !acknowledged.contains(name)
+            {
+                rescued_topics.insert(Arc::clone(name), topic);
+            }
+        }
+        if rescued_topics.is_empty() {
+            return Vec::new();
+        }
 
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let names: Vec<_> = rescued_topics.keys().cloned().collect();
+        let (all_ends, journal) =
+            tokio::join!(self.destination.high_watermarks(&names), self.replays());
+
         let mut findings = Vec::new();
-        for (name, ends) in self.destination.high_watermarks(&rescue_topics).await {
-            let count = sum_of_ends(&ends);
-            let noun = if count == 1 { "record" } else { "records" };
-            let text = format!(
-                "rescue topic {name} at {destination} has {count} {noun} that {source} never got"
-            );
-            let remedy = format!(
-                "send them again if they are needed; then delete the topic, or run {}",
-                self.command("recover", from_ref(&name))
-            );
-            findings.push(Finding::new(Task, Code::RescueTopic, text, remedy));
+        for (name, topic) in rescued_topics {
+            let topic_id = self.destination.topic_id(&name).unwrap_or_default();
+            if let Some(count) = all_ends.get(&name).map(sum_of_ends)
+                && !journal.is_complete(&name, topic_id, count)
+            {
+                findings.push(self.rescue_task(&name, topic, count));
+            }
         }
         findings
+    }
+
+    /// The journals of both clusters. If one cannot be read, the tasks of its replays stay.
+    async fn replays(&self) -> Journal {
+        let mut journal = Journal::default();
+        for facts in [self.source, self.destination] {
+            if facts.topic_id(JOURNAL_TOPIC).is_some() {
+                let site = Site {
+                    name: facts.name.into(),
+                    cluster: facts.cluster.clone(),
+                };
+                let reading = journal.read_at(&site, Reach::Decided);
+                timeout(facts.time_limit, reading).await.ok();
+            }
+        }
+        journal
+    }
+
+    fn rescue_task(&self, name: &Arc<str>, topic: &str, count: i64) -> Finding {
+        let source = self.source.name;
+        let destination = self.destination.name;
+        let noun = if count == 1 { "record" } else { "records" };
+        let text = format!(
+            "rescue topic {name} at {destination} has {count} {noun} that {source} never got"
+        );
+
+        let dismiss = format!(
+            "delete the topic, or run {}",
+            self.command("recover", from_ref(name))
+        );
+        let remedy = match application_of(topic) {
+            Some(application) => {
+                let cause = LeftOut::Internal(application);
+                format!("do not send them again: {cause}; {dismiss}")
+            }
+            None => {
+                let replay = self.command("replay", &[topic.into()]);
+                format!("send them again with {replay}; if they are not needed, {dismiss}")
+            }
+        };
+        Finding::new(Task, Code::RescueTopic, text, remedy)
     }
 }
 
@@ -160,15 +199,8 @@ fn incomplete_copy_text(
     })
 }
 
-/// The part of a rescue topic's name in front of its last two dots. A long name is shortened there.
-fn rescued_topic_name(rescue_topic: &str) -> Option<&str> {
-    rescue_topic.rsplitn(3, '.').last()
-}
-
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::topics::rescue::rescue_topic;
-
     use super::*;
 
     #[test]
@@ -191,21 +223,5 @@ mod tests {
             let task = incomplete_copy_text("orders", missing, pair_record);
             assert_eq!(task.as_deref(), expected, "{missing} {pair_record:?}");
         }
-    }
-
-    #[test]
-    fn a_rescue_topic_leads_back_to_its_topic() {
-        for topic in ["orders", "eu.orders.v1", "orders.diverged"] {
-            assert_eq!(rescued_topic_name(&rescue_topic(topic, 0)), Some(topic));
-        }
-    }
-
-    #[test]
-    fn a_shortened_name_has_the_rescue_prefix_of_its_topic() {
-        let topic = "t".repeat(249);
-        let name = rescue_topic(&topic, 0);
-        let shortened = rescued_topic_name(&name).unwrap();
-        assert_ne!(shortened, topic);
-        assert_eq!(rescue_prefix(shortened), rescue_prefix(&topic));
     }
 }

@@ -1,4 +1,4 @@
-//! Collects records into batches for the rescue topic. Must not write them.
+//! Collects records into batches for a rescue topic, or for their way back. Must not write them.
 
 use bytes::Bytes;
 use truemirror_wire::records::Record;

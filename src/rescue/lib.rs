@@ -1,12 +1,15 @@
 //! Copies the records that only the destination has to a rescue topic there, before their log is
-//! deleted or cut. Must not delete or cut a log, and not decide when to do so.
+//! deleted or cut; `replay` sends them back. Must not delete or cut a log, and not decide when to
+//! do so.
 //!
 //! The rescue topic has the same partitions. Its last record says how far a partition was saved, so
 //! that another process continues after a crash. A record is saved once, because the appender knows
 //! the end of each rescue partition.
 
 mod batch;
+mod headers;
 mod logs;
+pub mod replay;
 mod shifted;
 mod topic;
 mod writer;

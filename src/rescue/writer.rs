@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::timeout;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
-use truemirror_domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
 use truemirror_kafka::records::isolation::IsolationLevel::ReadUncommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
-use truemirror_wire::records::{Header, Record};
+use truemirror_wire::records::Record;
 
+use super::headers::{original, with_old_position};
 use super::{RescueError, RescueParts};
 
 /// Takes the place of a mirror's name in the producer id of a rescue partition.
@@ -71,7 +70,12 @@ impl Writer {
     pub(super) async fn last_saved_offset(&mut self) -> Result<Option<i64>, RescueError> {
         let settled = timeout(BATCH_TIMEOUT, self.settle()).await;
         settled.map_err(|_| self.timed_out())??;
-        Ok(self.last_saved.as_ref().and_then(old_offset))
+        Ok(self.old_offset_of_last())
+    }
+
+    fn old_offset_of_last(&self) -> Option<i64> {
+        let last = original(self.last_saved.clone()?, self.partition.partition)?;
+        Some(last.offset)
     }
 
     /// `in_log` is the record that the rescued log has at [`Writer::last_saved_offset`] now. If it
@@ -171,74 +175,9 @@ impl Writer {
         let last_batch = reader.next().await?;
         self.last_saved = last_batch.and_then(|mut batch| batch.records.pop());
 
-        let last_offset = self.last_saved.as_ref().and_then(old_offset);
+        let last_offset = self.old_offset_of_last();
         self.first_unsaved = last_offset.map_or(0, |offset| offset.saturating_add(1));
         self.end_offset = end;
         Ok(())
-    }
-}
-
-/// The record for the rescue topic. Three more headers have its old partition, offset and time.
-fn with_old_position(record: &Record, partition: i32, now_ms: i64) -> Record {
-    let header = |key: &'static str, value: String| Header {
-        key: Bytes::from_static(key.as_bytes()),
-        value: Some(value.into()),
-    };
-
-    let mut headers = record.headers.clone();
-    headers.extend([
-        header(PARTITION_HEADER, partition.to_string()),
-        header(OFFSET_HEADER, record.offset.to_string()),
-        header(TIMESTAMP_HEADER, record.timestamp.to_string()),
-    ]);
-    Record {
-        headers,
-        timestamp: now_ms,
-        ..record.clone()
-    }
-}
-
-/// The old offset of a record of the rescue topic. A record can have a header of the same name from
-/// its producer: the last one is ours.
-fn old_offset(record: &Record) -> Option<i64> {
-    let mut headers = record.headers.iter().rev();
-    let header = headers.find(|header| header.key == OFFSET_HEADER)?;
-    let text = std::str::from_utf8(header.value.as_ref()?).ok()?;
-    text.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_saved_record_has_its_old_position_in_headers() {
-        let own = Header {
-            key: Bytes::from_static(OFFSET_HEADER.as_bytes()),
-            value: Some(Bytes::from_static(b"7")),
-        };
-        let record = Record {
-            offset: 41,
-            timestamp: 5,
-            key: None,
-            value: Some(Bytes::from_static(b"v")),
-            headers: vec![own.clone()],
-        };
-        let saved = with_old_position(&record, 3, 1_000);
-        assert_eq!((saved.timestamp, &saved.value), (1_000, &record.value));
-        assert_eq!(saved.headers[0], own);
-        let added: Vec<String> = saved.headers[1..]
-            .iter()
-            .map(|header| format!("{:?}={:?}", header.key, header.value.as_ref().unwrap()))
-            .collect();
-        assert_eq!(
-            added,
-            [
-                r#"b"truemirror.partition"=b"3""#,
-                r#"b"truemirror.offset"=b"41""#,
-                r#"b"truemirror.timestamp"=b"5""#
-            ]
-        );
-        assert_eq!(old_offset(&saved), Some(41));
     }
 }

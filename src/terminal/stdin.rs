@@ -80,6 +80,12 @@ pub fn write_prompt(text: &str) -> Result<(), StdinError> {
         .map_err(StdinError::Prompt)
 }
 
+/// Reads a line. True only for the word "yes": a stray return key must not confirm.
+pub fn reads_yes() -> bool {
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && answer.trim().eq_ignore_ascii_case("yes")
+}
+
 fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinError> {
     // Full capacity from the start: a growing buffer would leave copies of a password in memory.
     // The line break can have two bytes.

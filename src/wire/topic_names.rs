@@ -46,6 +46,7 @@ untranslated! {
     admin::DescribeClientQuotasRequest,
     admin::DescribeClusterRequest,
     admin::DescribeUserScramCredentialsRequest,
+    admin::EndTxnRequest,
     admin::ListGroupsRequest,
     admin::ListTransactionsRequest,
     api_versions::ApiVersionsRequest,
@@ -68,8 +69,9 @@ untranslated! {
 }
 
 // These requests never go to a source with a prefix. They are for the destination, or for the
-// source of a drill, which drops the prefix of its mirror.
+// source of a drill or a replay, which drop the prefix of their mirror.
 untranslated! {
+    admin::AddPartitionsToTxnRequest,
     admin::AlterShareGroupOffsetsRequest,
     admin::ConsumerGroupDescribeRequest,
     admin::CreatePartitionsRequest,

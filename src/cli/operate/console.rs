@@ -1,8 +1,9 @@
 //! Writes to the standard streams, and asks for confirmation. Must not make a text.
 
-use std::io::{self, BufRead, Write};
+use std::io::Write;
 
 use truemirror_host as host;
+use truemirror_terminal::stdin::reads_yes;
 
 use super::server::OperateError;
 
@@ -23,13 +24,10 @@ fn write(mut stream: impl Write, text: &str) -> Result<(), OperateError> {
     written.map_err(OperateError::Output)
 }
 
-/// Asks for the word "yes": a stray return key must not confirm.
+/// Asks for the word "yes".
 pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
     eprint(question)?;
-
-    let mut answer = String::new();
-    let read = io::stdin().lock().read_line(&mut answer);
-    if read.is_ok() && answer.trim().eq_ignore_ascii_case("yes") {
+    if reads_yes() {
         Ok(())
     } else {
         Err(OperateError::Declined)

@@ -22,7 +22,7 @@ pub struct TopicArgs {
 }
 
 impl TopicArgs {
-    pub(super) fn selection(&self) -> Selection {
+    pub(crate) fn selection(&self) -> Selection {
         let selection = Selection::of(&self.topics);
         if self.all {
             selection.with_all_topics()

@@ -4,13 +4,11 @@
 mod json;
 mod text;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
-use indicatif::{HumanCount, ProgressBar, ProgressStyle};
-use tokio::time::{MissedTickBehavior, interval};
+use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::records::align::CommonRecords;
@@ -26,11 +24,7 @@ use truemirror_verify::{
     PartitionHistory, Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport,
 };
 
-/// Refresh interval of the progress bar.
-const BAR_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Interval of progress lines without a terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(5);
+use crate::progress::{ProgressText, with_progress};
 
 /// Arguments of `verify`.
 #[derive(Debug, Args)]
@@ -193,7 +187,8 @@ async fn verify_mirror(
         &options,
         &progress,
     );
-    let mut report = with_progress(&mirror.name, &progress, work).await?;
+    let look = || progress_text(&mirror.name, &progress.view());
+    let mut report = with_progress(&mirror.name, look, work).await?;
 
     if lacks_state_topic && !report.is_equal() {
         report.notes.push(format!(
@@ -253,49 +248,13 @@ async fn check_clusters(
     Ok(())
 }
 
-/// Runs `work` and prints its progress.
-async fn with_progress<T>(mirror: &str, progress: &Progress, work: impl Future<Output = T>) -> T {
-    let is_terminal = io::stderr().is_terminal();
-    let mut ticks = interval(if is_terminal {
-        BAR_INTERVAL
-    } else {
-        LINE_INTERVAL
-    });
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    // The first tick comes at once, before there is any progress.
-    ticks.tick().await;
-
-    let bar = is_terminal.then(|| bar(mirror));
-    let mut work = Box::pin(work);
-    loop {
-        tokio::select! {
-            biased;
-            done = &mut work => {
-                if let Some(bar) = bar {
-                    bar.finish_and_clear();
-                }
-                return done;
-            }
-            _ = ticks.tick() => {
-                let view = progress.view();
-                if let Some(bar) = &bar {
-                    bar.set_length(view.offsets);
-                    bar.set_position(view.offsets_done);
-                    bar.set_message(bar_message(&view));
-                } else {
-                    // Go on if standard error is closed.
-                    writeln!(io::stderr(), "mirror {mirror}: {}", progress_line(&view)).ok();
-                }
-            }
-        }
+fn progress_text(mirror: &str, view: &ProgressView) -> ProgressText {
+    ProgressText {
+        done: view.offsets_done,
+        total: view.offsets,
+        beside_bar: bar_message(view),
+        line: format!("mirror {mirror}: {}", progress_line(view)),
     }
-}
-
-fn bar(mirror: &str) -> ProgressBar {
-    let bar = ProgressBar::new(0).with_prefix(mirror.to_owned());
-    let style = ProgressStyle::with_template("{prefix} [{bar:30}] {percent}% {msg}, {eta} left");
-    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    bar
 }
 
 fn bar_message(view: &ProgressView) -> String {

@@ -1,5 +1,6 @@
 //! The rescue topic: it keeps the records that only the destination has, before truemirror deletes
-//! or cuts their log. Names the topic and marks its records. Must not copy records.
+//! or cuts their log. Names the topic, the marks of its records, and what a replay uses. Must not
+//! copy records.
 
 use std::sync::Arc;
 
@@ -14,6 +15,12 @@ pub const PARTITION_HEADER: &str = "truemirror.partition";
 pub const OFFSET_HEADER: &str = "truemirror.offset";
 /// Header with the old timestamp in milliseconds since 1970, as decimal digits.
 pub const TIMESTAMP_HEADER: &str = "truemirror.timestamp";
+
+/// The topic in which replays record their progress, at the cluster that gets the records.
+pub const JOURNAL_TOPIC: &str = "__truemirror_replays";
+
+/// The transactional id of a replay is this text and the name of its topic.
+pub const TRANSACTIONAL_PREFIX: &str = "truemirror-replay-";
 
 /// The name of a rescue topic that is begun at `at_ms`, in milliseconds since 1970. A long name of
 /// the topic is cut off, and a checksum of the whole name replaces the rest.
@@ -50,6 +57,25 @@ pub fn is_rescue_topic(name: &str) -> bool {
         });
         !topic.is_empty() && shape.eq("00000000T000000Z".bytes())
     })
+}
+
+/// The topic whose records a rescue topic has; `None` for the name of any other topic. A shortened
+/// name leads back only to one of the `known` topics, and else stays short.
+pub fn rescued_topic<'n>(
+    name: &'n str,
+    known: impl IntoIterator<Item = &'n Arc<str>>,
+) -> Option<&'n str> {
+    if !is_rescue_topic(name) {
+        return None;
+    }
+    let (beginning, _) = name.rsplit_once(DIVERGED)?;
+    if name.len() < LONGEST_NAME {
+        return Some(beginning);
+    }
+
+    let is_rescued = |topic: &&str| shortened(topic, beginning.len()) == beginning;
+    let mut known = known.into_iter().map(|topic| &**topic);
+    Some(known.find(is_rescued).unwrap_or(beginning))
 }
 
 /// A time such as `20261222T101500Z`.
@@ -121,6 +147,16 @@ mod tests {
             "orders.diverged.20261231T235959Z.copy",
         ] {
             assert!(!is_rescue_topic(other), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_rescue_topic_leads_back_to_its_topic() {
+        let long = "t".repeat(LONGEST_NAME);
+        let known = ["u".repeat(LONGEST_NAME).into(), long.as_str().into()];
+        for topic in ["orders", "eu.orders.v1", "orders.diverged", &long] {
+            assert_eq!(rescued_topic(&rescue_topic(topic, 0), &known), Some(topic));
+            assert_eq!(rescued_topic(topic, &known), None);
         }
     }
 

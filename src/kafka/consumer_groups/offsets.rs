@@ -450,10 +450,20 @@ fn reuse_text(text: &str, last: &mut Arc<str>) -> Arc<str> {
 ///
 /// # Errors
 /// [`GroupCallError`] if no broker answers.
-#[truemirror_host::boxed]
 pub async fn coordinators(
     cluster: &Cluster,
     groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<BrokerId, ErrorCode>>, GroupCallError> {
+    coordinators_of_type(cluster, GROUP, groups, timeout).await
+}
+
+/// Like [`coordinators`], for groups or for transactional ids.
+#[truemirror_host::boxed]
+pub(crate) async fn coordinators_of_type(
+    cluster: &Cluster,
+    key_type: i8,
+    keys: &[Arc<str>],
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<BrokerId, ErrorCode>>, GroupCallError> {
     let connection = cluster.any(Lane::Control).await?;
@@ -463,14 +473,14 @@ pub async fn coordinators(
         _ => GROUPS_AT_ONCE,
     };
 
-    let calls = groups.chunks(at_once).map(async |groups| {
+    let calls = keys.chunks(at_once).map(async |keys| {
         let request = FindCoordinatorRequest {
-            key: groups.first().cloned().unwrap_or_default(),
-            key_type: GROUP,
-            coordinator_keys: groups.to_vec(),
+            key: keys.first().cloned().unwrap_or_default(),
+            key_type,
+            coordinator_keys: keys.to_vec(),
         };
         let response = cluster.ask_any(&connection, &request, timeout).await?;
-        Ok::<_, RequestError>(coordinators_in(groups, response))
+        Ok::<_, RequestError>(coordinators_in(keys, response))
     });
 
     let mut coordinators = BTreeMap::new();

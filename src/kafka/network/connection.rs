@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::api::fetch::{FetchRequest, LAST_BY_NAME, LAST_FOR_CONSUMERS};
-use truemirror_wire::api::produce::ProduceRequest;
+use truemirror_wire::api::produce::{LAST_WITH_ADDED_PARTITIONS, ProduceRequest};
 use truemirror_wire::bounded::{DecodeError, Reader};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::{RequestFrame, SegmentedFrame, decode_response};
@@ -357,7 +357,17 @@ impl Connection {
         if request.acks == 0 {
             return self.handle.pending(Err(RequestError::NoAnswerAsked));
         }
-        self.enqueue(request, timeout)
+        if request.transactional_id.is_none() {
+            return self.enqueue(request, timeout);
+        }
+
+        self.enqueue_in(
+            Purpose::Usual,
+            request,
+            LAST_WITH_ADDED_PARTITIONS,
+            timeout,
+            self.handle.options.expected_bytes,
+        )
     }
 
     /// Queues `request` and waits for its response.

@@ -10,3 +10,4 @@ pub mod read_error;
 pub mod reader;
 pub mod replica;
 pub mod tail;
+pub mod transactional;

@@ -97,6 +97,11 @@ calls! {
     OffsetCommitRequest => OffsetCommitResponse;
     "OffsetDelete" key 47, versions 0..=0, flexible from 32767:
     OffsetDeleteRequest => OffsetDeleteResponse;
+    // Later versions are for brokers, and for the second transaction protocol (KIP-890).
+    "AddPartitionsToTxn" key 24, versions 3..=3, flexible from 3:
+    AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
+    "EndTxn" key 26, versions 3..=3, flexible from 3:
+    EndTxnRequest => EndTxnResponse;
     "DescribeTransactions" key 65, versions 0..=0, flexible from 0:
     DescribeTransactionsRequest => DescribeTransactionsResponse;
     "ListTransactions" key 66, versions 0..=0, flexible from 0:

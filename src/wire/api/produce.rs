@@ -8,6 +8,10 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use crate::error_code::ErrorCode;
 use crate::schema::{RecordSlices, wire_api, wire_struct};
 
+/// The last version for a producer that adds the partitions of its transactions itself. Brokers
+/// take a later version as a sign of the second transaction protocol (KIP-890).
+pub const LAST_WITH_ADDED_PARTITIONS: i16 = 11;
+
 wire_api! {
     "Produce" key 0, versions 9..=13, flexible from 9:
     ProduceRequest => ProduceResponse throttled

@@ -6,6 +6,7 @@ mod existing_topics;
 pub(crate) mod pairs;
 mod recreate;
 mod removal;
+mod replay;
 pub(crate) mod rescue;
 pub(crate) mod round_trips;
 pub(crate) mod takeover;

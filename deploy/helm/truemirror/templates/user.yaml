@@ -57,6 +57,12 @@ spec:
       - resource: {type: transactionalId, name: "*"}
         operations: [Describe]
       {{- end }}
+      {{- if .Values.site }}
+      - resource: {type: topic, name: __truemirror_replays}
+        operations: [Create, Write, Read, Describe]
+      - resource: {type: transactionalId, name: truemirror-replay-, patternType: prefix}
+        operations: [Write]
+      {{- end }}
       {{- with $cluster }}
       - resource: {type: cluster}
         operations: [{{ uniq . | sortAlpha | join ", " }}]

@@ -2,16 +2,17 @@
 //! read the state topic.
 
 use crate::topics::drill::is_of_drill;
-use crate::topics::rescue::is_rescue_topic;
+use crate::topics::rescue::{JOURNAL_TOPIC, is_rescue_topic};
 
 /// Internal topics of Kafka and truemirror. No filter can include them, because their records
 /// belong to one cluster.
-const NEVER_MIRRORED: [&str; 5] = [
+const NEVER_MIRRORED: [&str; 6] = [
     "__cluster_metadata",
     "__consumer_offsets",
     "__mirror_state",
     "__share_group_state",
     "__transaction_state",
+    JOURNAL_TOPIC,
 ];
 
 /// False for internal topics, rescue topics and the topics of drills. `is_internal` comes from the

@@ -13,7 +13,7 @@ pub struct GrantFlags {
     /// Print only the commands that grant all rights of this configuration
     #[arg(long = "grants", conflicts_with = "json")]
     pub only_grants: bool,
-    /// Also grant the rights for drills, for the way back after a failover, or for a switch
+    /// Also grant the rights for drills, the way back after a failover, a switch or a replay
     #[arg(long = "for", value_name = "WORK", value_delimiter = ',')]
     work: Vec<GrantPurpose>,
     /// Print only the commands for this side: source, destination, or a name
@@ -38,6 +38,7 @@ enum GrantPurpose {
     Drill,
     Failback,
     Switch,
+    Replay,
 }
 
 fn principal(text: &str) -> Result<String, &'static str> {
@@ -73,6 +74,7 @@ impl GrantOptions {
             drill: is_for(GrantPurpose::Drill),
             failback: is_for(GrantPurpose::Failback),
             switch: is_for(GrantPurpose::Switch),
+            replay: is_for(GrantPurpose::Replay),
             back_takes_over: other_site.is_some_and(|site| site.destination.takeover.is_some()),
         };
         let is_named = |side: &Side| flags.side == Some(side.to_string());

@@ -30,7 +30,7 @@ pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
 pub(super) struct Script {
     side: String,
     pub(super) bootstrap_server: String,
-    /// The script has the rights for drills, switches and the way back.
+    /// The script has the rights for drills, switches, replays and the way back.
     #[serde(skip)]
     pub(super) is_complete: bool,
     /// Who gets the rights. The script stands for each remedy with the same grantee.
@@ -71,7 +71,10 @@ impl Script {
 
         Self {
             side: tools.side().to_string(),
-            is_complete: options.extras.drill && options.extras.failback && options.extras.switch,
+            is_complete: options.extras.drill
+                && options.extras.failback
+                && options.extras.switch
+                && options.extras.replay,
             bootstrap_server: tools.server().to_owned(),
             grantee: named(options.principal.clone()).grantee(),
             command_config: tools.admin_file().map(str::to_owned),

@@ -7,7 +7,7 @@ use truemirror_domain::address::Address;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
-use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
 use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL,
     Operation, READ, WRITE,
@@ -51,6 +51,8 @@ pub(super) struct Extras {
     pub(super) failback: bool,
     /// `truemirror switch --fence --raise-epochs`, and the hand-over of its write fence.
     pub(super) switch: bool,
+    /// `truemirror replay`, to whichever cluster is active.
+    pub(super) replay: bool,
     /// The other site of a pair has `[destination.takeover]`.
     pub(super) back_takes_over: bool,
 }
@@ -179,6 +181,11 @@ impl Direction<'_> {
             rights.add_on_cluster(&[ALTER]);
         }
 
+        if self.extras.replay {
+            rights.add(Kind::Topic, &topics, &[WRITE]);
+            add_replays(rights);
+        }
+
         if self.extras.drill {
             rights.add(Kind::Topic, &[drill_scope()], ORIGINAL);
             rights.add(Kind::Topic, &[drill_scope()], &[CREATE, WRITE, DELETE]);
@@ -254,6 +261,12 @@ impl Direction<'_> {
             rights.add_on_cluster(&[ALTER_CONFIGS]);
         }
 
+        // The rescue topics can be from a time with another policy.
+        if self.extras.replay {
+            rights.add(Kind::Topic, &rescue, &[READ, DESCRIBE]);
+            add_replays(rights);
+        }
+
         if self.extras.drill {
             rights.add(Kind::Topic, &[drill_scope()], COPY);
             rights.add(Kind::Group, &[drill_scope()], &[READ]);
@@ -283,6 +296,13 @@ fn rescue_scope(topics: &Scope) -> Scope {
         Scope::Prefix(prefix) => Scope::Prefix(prefix.chars().take(KEPT_IN_RESCUE_NAME).collect()),
         Scope::All => Scope::All,
     }
+}
+
+fn add_replays(rights: &mut Rights) {
+    let journal = Scope::Name(JOURNAL_TOPIC.to_owned());
+    rights.add(Kind::Topic, &[journal], &[CREATE, WRITE, READ, DESCRIBE]);
+    let ids = Scope::Prefix(TRANSACTIONAL_PREFIX.to_owned());
+    rights.add(Kind::TransactionalId, &[ids], &[WRITE]);
 }
 
 fn add_takeovers(rights: &mut Rights) {
@@ -406,6 +426,31 @@ mod tests {
             "Describe Alter ClusterAction DescribeConfigs --cluster",
         ];
         let found = short(NO_GROUPS, switch, Version::Before3_8);
+        assert_eq!(found, [source, destination]);
+    }
+
+    #[test]
+    fn a_replay_writes_transactions_at_either_cluster() {
+        let replay = Extras {
+            replay: true,
+            ..Extras::default()
+        };
+        let source = vec![
+            "Write Read Describe DescribeConfigs --topic t",
+            "Create Write Read Describe --topic __truemirror_replays",
+            "Write --transactional-id truemirror-replay- prefixed",
+        ];
+        let destination = vec![
+            "Create Write Read Describe --topic __truemirror_replays",
+            "Read Describe --topic 't.diverged.' prefixed",
+            "Write --transactional-id truemirror-replay- prefixed",
+        ];
+
+        let base = short(NO_GROUPS, Extras::default(), Version::Current).concat();
+        let mut found = short(NO_GROUPS, replay, Version::Current);
+        for commands in &mut found {
+            commands.retain(|command| !base.contains(command));
+        }
         assert_eq!(found, [source, destination]);
     }
 

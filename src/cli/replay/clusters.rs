@@ -1,0 +1,339 @@
+//! Reads both clusters of a mirror for a replay: their rescue topics, and where clients use each
+//! topic. Must not choose the rescue topics to send.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::{Earlier, Pairing, ReadModel, TopicSelector, Upstream};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::replay::active::direction_without_pair;
+use truemirror_domain::replay::doubts::RecordedStop;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::commands::Scope;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::topics::desired::another_source;
+use truemirror_domain::topics::rescue::rescued_topic;
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_preflight::mirrors::Endpoint;
+use truemirror_preflight::survey;
+use truemirror_rescue::replay::{Place, Site};
+
+/// Why the facts of a cluster are unknown. Each text has its remedy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClustersError {
+    #[error("{cluster} does not answer, and a replay needs both clusters: {cause}")]
+    Silent { cluster: Arc<str>, cause: String },
+    #[error(
+        "cannot read {topic} at {cluster}, so the active cluster is unknown; run truemirror check"
+    )]
+    StatesUnread { cluster: Arc<str>, topic: String },
+    #[error("{0}")]
+    AnotherSource(String),
+}
+
+/// Why a topic cannot get its rescued records now.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unwritable {
+    #[error("both clusters have taken the topic over; end the conflict as truemirror status says")]
+    Conflict,
+    #[error("no command says which cluster is active for the topic; see truemirror status")]
+    NoActiveCluster,
+    #[error("{cluster} is active, but has no such topic; create it")]
+    Missing { cluster: Arc<str> },
+    #[error(
+        "the topic is not writable at {cluster}: it is a copy of mirror {mirror}; wait until \
+         truemirror describe shows it STOPPED there"
+    )]
+    Copy { cluster: Arc<str>, mirror: Arc<str> },
+    #[error("the repair of the topic is still saving records; wait until it is MIRRORING")]
+    RescueRuns,
+}
+
+/// The facts of one cluster.
+struct Facts {
+    site: Site,
+    listing: Arc<Metadata>,
+    states: ReadModel,
+}
+
+impl Facts {
+    /// A replay writes to the source too, so its connections translate no topic prefix.
+    async fn read(
+        config: &Config,
+        endpoint: Endpoint<'_>,
+        name: &str,
+    ) -> Result<Self, ClustersError> {
+        let name: Arc<str> = name.into();
+        let silent = |error: &(dyn std::error::Error + 'static)| ClustersError::Silent {
+            cluster: Arc::clone(&name),
+            cause: chain(error).to_string(),
+        };
+        let endpoint = Endpoint {
+            prefix: None,
+            ..endpoint
+        };
+        let cluster = Cluster::new(endpoint.options()).map_err(|error| silent(&error))?;
+        let listing = cluster.refresh(Topics::All).await;
+        let listing = listing.map_err(|error| silent(&error))?;
+
+        let timeout = endpoint.connection.request_timeout;
+        let states = survey::state::content(&config.state, &cluster, &listing, timeout).await;
+        let states = states.ok_or_else(|| ClustersError::StatesUnread {
+            cluster: Arc::clone(&name),
+            topic: config.state.topic.clone(),
+        })?;
+
+        Ok(Self {
+            site: Site { name, cluster },
+            listing,
+            states,
+        })
+    }
+
+    /// The records that the mirrors into this cluster have of a topic, by mirror.
+    fn records(&self, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+        let mirrors = self.states.mirrors().into_keys();
+        mirrors
+            .filter_map(|mirror| Some((Arc::clone(&mirror), self.states.topic(&mirror, topic)?)))
+            .collect()
+    }
+}
+
+/// A rescue topic of a mirror.
+pub(super) struct RescueTopic {
+    /// The topic whose records it has, by its name in the mirror.
+    pub(super) topic: Arc<str>,
+    pub(super) side: Side,
+    pub(super) place: Place,
+}
+
+/// Where rescued records go.
+pub(super) struct Route {
+    pub(super) target: Place,
+    pub(super) standby: Site,
+}
+
+/// Both clusters of a mirror.
+pub(super) struct Clusters<'c> {
+    mirror: &'c Mirror,
+    mirror_name: Arc<str>,
+    facts: BySide<Facts>,
+    /// The plan of a mirror that has a pair.
+    plan: Option<Plan>,
+}
+
+impl<'c> Clusters<'c> {
+    /// `None` for a mirror without a pair and without a rescue topic. Its source may be gone for
+    /// good, and must not keep the other mirrors from their replay.
+    pub(super) async fn read(
+        config: &Config,
+        mirror: &'c Mirror,
+    ) -> Result<Option<Self>, ClustersError> {
+        let names = config.cluster_names(mirror);
+        let destination = Facts::read(config, Endpoint::destination(config), &names.destination);
+        let destination = destination.await?;
+        if mirror.pair.is_none() && rescue_topics_at(mirror, &destination).is_empty() {
+            return Ok(None);
+        }
+
+        let source = Facts::read(config, Endpoint::source(config, mirror), &names.source).await?;
+        let mirror_name: Arc<str> = mirror.name.as_str().into();
+        let recorded = destination.states.mirror(&mirror_name);
+        let recorded_id = recorded.as_ref().map(|record| &*record.source_cluster_id);
+        if let Some(text) = another_source(
+            source.listing.cluster_id.as_deref().unwrap_or_default(),
+            mirror.source.cluster_id.as_deref(),
+            recorded_id.filter(|id| !id.is_empty()),
+        ) {
+            return Err(ClustersError::AnotherSource(text));
+        }
+
+        let facts = BySide {
+            source,
+            destination,
+        };
+        Ok(Some(Self {
+            mirror,
+            mirror_name,
+            plan: plan_of_pair(config, mirror, &facts).await,
+            facts,
+        }))
+    }
+
+    pub(super) fn sites(&self) -> BySide<&Site> {
+        self.facts.as_ref().map(|facts| &facts.site)
+    }
+
+    /// The rescue topics of the mirror and of its pair. Those of one topic have the order of time.
+    pub(super) fn rescue_topics(&self) -> Vec<RescueTopic> {
+        let mut found = Vec::new();
+        for (side, facts) in self.facts.iter() {
+            if side == Side::Destination || self.mirror.pair.is_some() {
+                let at_side = rescue_topics_at(self.mirror, facts).into_iter();
+                found.extend(at_side.map(|(place, topic)| RescueTopic { topic, side, place }));
+            }
+        }
+        found.sort_by(|one, other| one.place.topic.cmp(&other.place.topic));
+        found
+    }
+
+    pub(super) fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {
+        let states = &self.facts[rescue.side].states;
+        states.mirrors().keys().any(|mirror| {
+            let key = NoteKind::Acknowledged.of(mirror, &rescue.place.topic);
+            states.note(&key).is_some()
+        })
+    }
+
+    pub(super) fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {
+        let is_saving = |record: &TopicValue| {
+            record.rescue_is_open
+                && record.recreating.is_some()
+                && record.rescue_topic.as_ref() == Some(&rescue.place.topic)
+        };
+        let records = self.facts[rescue.side].records(&rescue.topic);
+        if records.values().any(is_saving) {
+            return Err(Unwritable::RescueRuns);
+        }
+
+        let side = match self.direction(&rescue.topic) {
+            Direction::Source => Side::Source,
+            Direction::Destination => Side::Destination,
+            Direction::Conflict => return Err(Unwritable::Conflict),
+            Direction::Open => return Err(Unwritable::NoActiveCluster),
+        };
+        let active = &self.facts[side];
+        let cluster = Arc::clone(&active.site.name);
+        let Some(target) = self.place(side, &rescue.topic) else {
+            return Err(Unwritable::Missing { cluster });
+        };
+
+        // A replayed record would take an offset of a copy, or meet its held configs.
+        let mut records = active.records(&target.topic).into_iter();
+        if let Some((mirror, _)) = records.find(|(_, record)| record.is_unfinished()) {
+            return Err(Unwritable::Copy { cluster, mirror });
+        }
+
+        let standby = self.facts[side.other()].site.clone();
+        Ok(Route { target, standby })
+    }
+
+    /// By partition, the last stop of a copy into the cluster that has never had the records.
+    pub(super) fn stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
+        let side = rescue.side.other();
+        let Some(copy) = self.place(side, &rescue.topic) else {
+            return BTreeMap::new();
+        };
+
+        let states = &self.facts[side].states;
+        let old_source_id = rescue.place.site.cluster.cluster_id().unwrap_or_default();
+        let mut stops = BTreeMap::new();
+        for mirror in states.mirrors().keys() {
+            if !states.is_of(mirror, &old_source_id) {
+                continue;
+            }
+
+            let scope = Scope::Topic(Arc::clone(&copy.topic));
+            let command = states.commands(mirror).remove(&scope);
+            let time_ms = command.and_then(|commands| Some(commands.own?.time_ms));
+            for index in 0..copy.partitions {
+                let key = MirrorPartition::new(mirror, &copy.topic, index);
+                if let Some(turn) = states.history(&key)
+                    && turn.log_end.is_some()
+                    && turn.destination_topic_id == copy.topic_id
+                {
+                    let offset = turn.copied_end;
+                    stops.insert(index, RecordedStop { offset, time_ms });
+                }
+            }
+        }
+        stops
+    }
+
+    /// A topic of the mirror at one of its clusters.
+    fn place(&self, side: Side, topic: &str) -> Option<Place> {
+        let name = match side {
+            Side::Source => self.mirror.topics.filter.prefix.at_source(topic),
+            Side::Destination => topic,
+        };
+        let facts = &self.facts[side];
+        facts.site.listed(&facts.listing, name)
+    }
+
+    fn direction(&self, topic: &Arc<str>) -> Direction {
+        if let Some(plan) = &self.plan {
+            let planned = plan.topics.get(topic);
+            return planned.map_or(Direction::Open, |planned| planned.direction);
+        }
+
+        let BySide {
+            source,
+            destination,
+        } = &self.facts;
+        let destination_id = destination.site.cluster.cluster_id().unwrap_or_default();
+        let earlier = Earlier {
+            mirror: &self.mirror_name,
+            here: &destination.states,
+            there: Some((&source.states, &destination_id)),
+        };
+        let ids = BySide::from_fn(|side| {
+            let place = self.place(side, topic);
+            place.map(|place| place.topic_id).unwrap_or_default()
+        });
+        let first_partition = earlier.shared(topic, ids.source, ids.destination, 1).pop();
+
+        let record = destination.states.topic(&self.mirror_name, topic);
+        direction_without_pair(
+            record.map(|record| record.desired),
+            first_partition.and_then(|common| common.fact),
+        )
+    }
+}
+
+/// The rescue topics at a cluster whose topics belong to this mirror, each with its topic.
+fn rescue_topics_at(mirror: &Mirror, facts: &Facts) -> Vec<(Place, Arc<str>)> {
+    let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
+    let mirror_name: Arc<str> = mirror.name.as_str().into();
+    let names = || facts.listing.topics.keys();
+
+    let mut found = Vec::new();
+    for name in names() {
+        let Some(topic) = rescued_topic(name, names()).map(Arc::<str>::from) else {
+            continue;
+        };
+
+        // Two mirrors of a destination can select a name. The one with a record has the topic.
+        let holders = facts.records(&topic);
+        let is_pair = |holder: &Arc<str>| mirror.pair.as_deref() == Some(&**holder);
+        let belongs_to_mirror = holders.contains_key(&mirror_name)
+            || holders.keys().any(is_pair)
+            || (holders.is_empty() && selector.selects_name(&topic));
+        if belongs_to_mirror && let Some(place) = facts.site.listed(&facts.listing, name) {
+            found.push((place, topic));
+        }
+    }
+    found
+}
+
+async fn plan_of_pair(config: &Config, mirror: &Mirror, facts: &BySide<Facts>) -> Option<Plan> {
+    let BySide {
+        source,
+        destination,
+    } = facts;
+    let upstream = Upstream::default();
+    let clusters = facts.as_ref().map(|facts| &facts.site.cluster);
+    let pairing = Pairing::of(config, mirror, clusters, &destination.states, &upstream)?;
+
+    if source.states.is_loaded() {
+        upstream.set(&config.state.topic, &source.states);
+    }
+    pairing.look_for_state_topic(&source.listing).await;
+    let listings = pairing
+        .list(Some(&source.listing), Some(&destination.listing))
+        .await;
+    Some(pairing.plan_by(&listings))
+}

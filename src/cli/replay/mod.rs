@@ -1,0 +1,320 @@
+//! `truemirror replay`: chooses the rescue topics, asks for confirmation, and prints progress and
+//! result. Must not read or send records itself: `truemirror_rescue::replay` does.
+
+mod clusters;
+mod report;
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
+
+use clap::Args;
+use indicatif::HumanCount;
+use truemirror_config::{Config, Mirror};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
+use truemirror_preflight::mirrors::{UnknownMirror, selected};
+use truemirror_rescue::replay::{
+    Journal, OnDoubt, Outcome, Place, Progress, Reach, Replay, ReplayError, Sibling,
+};
+use truemirror_terminal::arguments::ConfigArgs;
+use truemirror_terminal::selection::Selection;
+use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
+
+use self::clusters::{Clusters, ClustersError, RescueTopic};
+use self::report::{Ending, Row};
+use crate::operate::TopicArgs;
+use crate::progress::{ProgressText, with_progress};
+
+/// Arguments of `replay`.
+#[derive(Debug, Args)]
+pub struct ReplayArgs {
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Only this mirror of the configuration. In a pair, both names mean both directions
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    #[command(flatten)]
+    pub topics: TopicArgs,
+    /// Count the records and check the topics, but send nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub json: bool,
+    /// Also send to a compacted topic in which an old value could replace a newer one
+    #[arg(long)]
+    pub risk_old_values: bool,
+}
+
+/// Why `replay` has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayCommandError {
+    #[error(transparent)]
+    UnknownMirror(#[from] UnknownMirror),
+    #[error(
+        "this command writes records to the active cluster. There is no terminal for the \
+         confirmation: add --yes to go on, or --dry-run to see the effect."
+    )]
+    NoConsent,
+    #[error("no rescue topic belongs to {0}; truemirror status names the rescue topics")]
+    NoRescueTopic(Arc<str>),
+    #[error(transparent)]
+    Clusters(#[from] ClustersError),
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    #[error(transparent)]
+    Prompt(#[from] StdinError),
+    #[error("nothing was sent")]
+    Declined,
+    #[error("cannot write the result")]
+    Output(#[source] io::Error),
+}
+
+impl ReplayCommandError {
+    pub(crate) const fn is_usage(&self) -> bool {
+        matches!(self, Self::UnknownMirror(_) | Self::NoConsent)
+    }
+}
+
+/// A selected rescue topic.
+struct Job {
+    topic: Arc<str>,
+    rescue: Place,
+    /// The replay, or why there is none.
+    replay: Result<Replay, Ending>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Preview,
+    Send,
+}
+
+/// Returns the exit code.
+pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<u8, ReplayCommandError> {
+    let needs_consent = !args.dry_run && !args.yes;
+    if needs_consent && !io::stdin().is_terminal() {
+        return Err(ReplayCommandError::NoConsent);
+    }
+
+    let mut jobs = find_jobs(config, args).await?;
+    if needs_consent && jobs.iter().any(|job| job.replay.is_ok()) {
+        let preview = report::text(&run_jobs(&jobs, Mode::Preview).await);
+        write_prompt(&format!("{preview}\nType yes to send the records: "))?;
+        if !reads_yes() {
+            return Err(ReplayCommandError::Declined);
+        }
+
+        // The active cluster can have changed while the question was open. A rescue topic that has
+        // appeared meanwhile has no consent.
+        let shown = std::mem::replace(&mut jobs, find_jobs(config, args).await?);
+        jobs.retain(|job| shown.iter().any(|old| is_same(&old.rescue, &job.rescue)));
+    }
+
+    let mode = if args.dry_run {
+        Mode::Preview
+    } else {
+        Mode::Send
+    };
+    let rows = run_jobs(&jobs, mode).await;
+
+    let text = if args.json {
+        report::json(&rows)
+    } else {
+        report::text(&rows)
+    };
+    let written = io::stdout().write_all(text.as_bytes());
+    written.map_err(ReplayCommandError::Output)?;
+    Ok(report::exit_code(&rows))
+}
+
+/// The mirror of this name or with this pair, or all mirrors.
+fn mirrors<'c>(config: &'c Config, name: Option<&str>) -> Result<Vec<&'c Mirror>, UnknownMirror> {
+    let has_this_pair = |mirror: &&Mirror| name.is_some() && mirror.pair.as_deref() == name;
+    match config.mirrors.iter().find(has_this_pair) {
+        Some(mirror) => Ok(vec![mirror]),
+        None => selected(config, name),
+    }
+}
+
+async fn find_jobs(config: &Config, args: &ReplayArgs) -> Result<Vec<Job>, ReplayCommandError> {
+    let selection = args.topics.selection();
+    let mut jobs = Vec::new();
+    for mirror in mirrors(config, args.mirror.as_deref())? {
+        if let Some(clusters) = Clusters::read(config, mirror).await? {
+            add_jobs(&mut jobs, &clusters, &selection, config, args).await?;
+        }
+    }
+
+    for name in selection.names {
+        if !jobs
+            .iter()
+            .any(|job| job.topic == name || job.rescue.topic == name)
+        {
+            return Err(ReplayCommandError::NoRescueTopic(name));
+        }
+    }
+    Ok(jobs)
+}
+
+/// Adds the selected rescue topics of one mirror. Older ones come first.
+async fn add_jobs(
+    jobs: &mut Vec<Job>,
+    clusters: &Clusters<'_>,
+    selection: &Selection,
+    config: &Config,
+    args: &ReplayArgs,
+) -> Result<(), ReplayError> {
+    let rescue_topics = clusters.rescue_topics();
+    let mut journal = Journal::default();
+    if !rescue_topics.is_empty() {
+        for (_, site) in clusters.sites().iter() {
+            journal.read_at(site, Reach::Decided).await?;
+        }
+    }
+
+    for rescue in &rescue_topics {
+        let place = &rescue.place;
+        let Some(selected_by) = selected_by(selection, rescue) else {
+            continue;
+        };
+        if jobs.iter().any(|job| is_same(&job.rescue, place)) {
+            continue;
+        }
+
+        let sum_of_ends = place.sum_of_ends().await?;
+        let handled = if journal.is_complete(&place.topic, place.topic_id, sum_of_ends) {
+            Handled::Replayed
+        } else if clusters.is_acknowledged(rescue) {
+            Handled::Acknowledged
+        } else {
+            Handled::NotYet
+        };
+
+        let route = match left_out(&rescue.topic, selected_by, handled) {
+            Some(cause) => Err(Ending::LeftOut(cause)),
+            None => clusters
+                .route(rescue)
+                .map_err(|cause| Ending::Failed(cause.to_string())),
+        };
+        let replay = route.map(|route| Replay {
+            rescue: place.clone(),
+            target: route.target,
+            standby: route.standby,
+            siblings: siblings(rescue, &rescue_topics, jobs),
+            stops: clusters.stops(rescue),
+            journal_replicas: config.state.replication_factor,
+            on_doubt: if args.risk_old_values {
+                OnDoubt::Send
+            } else {
+                OnDoubt::Refuse
+            },
+        });
+        jobs.push(Job {
+            topic: Arc::clone(&rescue.topic),
+            rescue: place.clone(),
+            replay,
+        });
+    }
+    Ok(())
+}
+
+fn is_same(one: &Place, other: &Place) -> bool {
+    one.topic == other.topic && one.topic_id == other.topic_id
+}
+
+fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy> {
+    let own_name = &rescue.place.topic;
+    if selection.name_set.contains(own_name) {
+        return Some(SelectedBy::OwnName);
+    }
+    if selection.name_set.contains(&rescue.topic) {
+        return Some(SelectedBy::TopicName);
+    }
+
+    let matches = selection.contains(own_name) || selection.contains(&rescue.topic);
+    matches.then_some(SelectedBy::Pattern)
+}
+
+/// Only rescue topics at the same cluster count. An equal record in a rescue topic at the other
+/// cluster was replayed to its old offset and lost again, so it must be sent once more.
+fn siblings(rescue: &RescueTopic, all: &[RescueTopic], earlier_jobs: &[Job]) -> Vec<Sibling> {
+    let is_sibling = |other: &&RescueTopic| {
+        other.topic == rescue.topic
+            && other.side == rescue.side
+            && !is_same(&other.place, &rescue.place)
+    };
+    let sibling = |other: &RescueTopic| {
+        let replays_it = |job: &Job| job.replay.is_ok() && is_same(&job.rescue, &other.place);
+        Sibling {
+            place: other.place.clone(),
+            goes_first: earlier_jobs.iter().any(replays_it),
+        }
+    };
+    all.iter().filter(is_sibling).map(sibling).collect()
+}
+
+/// A failure holds back the later rescue topics of its topic, so that the order stays. Other topics
+/// go on.
+async fn run_jobs(jobs: &[Job], mode: Mode) -> Vec<Row> {
+    let mut failed_topics = BTreeSet::new();
+    let mut rows = Vec::new();
+    for job in jobs {
+        let mut outcome = Outcome::default();
+        let ending = match &job.replay {
+            Err(ending) => ending.clone(),
+            Ok(_) if failed_topics.contains(&job.topic) => {
+                Ending::Failed("it waits for an older rescue topic of its topic".to_owned())
+            }
+            Ok(replay) => run_replay(replay, mode, &mut outcome).await,
+        };
+
+        if matches!(ending, Ending::Failed(_)) {
+            failed_topics.insert(&job.topic);
+        }
+        let target = job.replay.as_ref().ok().map(|replay| &replay.target);
+        rows.push(Row {
+            topic: Arc::clone(target.map_or(&job.topic, |target| &target.topic)),
+            rescue: job.rescue.clone(),
+            active: target.map(|target| Arc::clone(&target.site.name)),
+            ending,
+            outcome,
+        });
+    }
+    rows
+}
+
+async fn run_replay(replay: &Replay, mode: Mode, outcome: &mut Outcome) -> Ending {
+    let progress = Progress::default();
+    let work = match mode {
+        Mode::Preview => replay.preview(outcome, &progress),
+        Mode::Send => replay.send(outcome, &progress),
+    };
+
+    let name = &replay.rescue.topic;
+    let result = with_progress(name, || progress_text(name, &progress), work).await;
+    match (result, mode) {
+        (Ok(()), Mode::Preview) => Ending::WouldReplay,
+        (Ok(()), Mode::Send) => Ending::Replayed,
+        (Err(error), _) => Ending::Failed(chain(&error).to_string()),
+    }
+}
+
+fn progress_text(name: &str, progress: &Progress) -> ProgressText {
+    let beside_bar = format!(
+        "{} records: {} read, {} done",
+        HumanCount(progress.records()),
+        HumanCount(progress.surveyed()),
+        HumanCount(progress.handled())
+    );
+    ProgressText {
+        done: progress.surveyed().saturating_add(progress.handled()),
+        total: progress.records().saturating_mul(2),
+        line: format!("{name}: {beside_bar}"),
+        beside_bar,
+    }
+}

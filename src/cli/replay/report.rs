@@ -1,0 +1,239 @@
+//! The result of `replay` as text and as JSON. Must not print.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use serde::Serialize;
+use truemirror_domain::replay::choice::LeftOut;
+use truemirror_domain::topics::applications::application_of;
+use truemirror_kafka::cluster::tools::quoted;
+use truemirror_rescue::replay::{Outcome, Place};
+use truemirror_terminal::output::to_json;
+
+use crate::exit;
+
+/// The warnings about every record that is sent.
+const WARNINGS: [&str; 3] = [
+    "Each record arrives once only for consumers with isolation.level=read_committed. Others also \
+     see the records of a transaction that a kill or an error has aborted.",
+    "Producers may have sent some of these records again after the failover. truemirror cannot \
+     recognise them, so they are there twice.",
+    "If the records have schema ids, an id from shortly before the failover can mean another \
+     schema now.",
+];
+
+/// What has become of a rescue topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    WouldReplay,
+    Replayed,
+    LeftOut(LeftOut),
+    Failed(String),
+}
+
+/// One rescue topic.
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) topic: Arc<str>,
+    pub(super) rescue: Place,
+    /// The name of the cluster that gets the records.
+    pub(super) active: Option<Arc<str>>,
+    pub(super) ending: Ending,
+    pub(super) outcome: Outcome,
+}
+
+impl Row {
+    const fn is_done(&self) -> bool {
+        matches!(
+            self.ending,
+            Ending::Replayed | Ending::LeftOut(LeftOut::Replayed)
+        )
+    }
+
+    fn delete_command(&self) -> Option<String> {
+        let command = self.rescue.site.cluster.tools().command("kafka-topics.sh");
+        let topic = quoted(&self.rescue.topic);
+        self.is_done()
+            .then(|| format!("{command} --delete --topic {topic}"))
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let Self { topic, outcome, .. } = self;
+        let mut warnings = Vec::new();
+        if outcome.sent == 0 {
+            return warnings;
+        }
+
+        if let Some(application) = application_of(topic) {
+            warnings.push(format!("{topic}: {}.", LeftOut::Internal(application)));
+        }
+        if outcome.gets_new_timestamps {
+            warnings.push(format!(
+                "{topic} has message.timestamp.type=LogAppendTime, so the broker replaces the \
+                 timestamps of the originals."
+            ));
+        }
+        if outcome.not_compared > 0 {
+            warnings.push(format!(
+                "{topic} begins behind the old offsets of {}. If it has had them before, consumers \
+                 get them twice.",
+                records(outcome.not_compared)
+            ));
+        }
+        for doubt in &outcome.accepted_doubts {
+            warnings.push(format!(
+                "An old value can replace a newer one in {topic}: {doubt}."
+            ));
+        }
+        warnings
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let outcome = &self.outcome;
+        let mut lines = Vec::new();
+        if outcome.done_before > 0 {
+            let count = records(outcome.done_before.unsigned_abs());
+            lines.push(format!("earlier calls have dealt with {count}"));
+        }
+
+        let active = self.active.as_deref().unwrap_or_default();
+        let sent = format!("{} to {} at {active}", records(outcome.sent), self.topic);
+        match &self.ending {
+            Ending::WouldReplay => lines.push(format!("would send {sent}")),
+            Ending::Replayed => lines.push(format!("sent {sent}")),
+            Ending::Failed(_) if outcome.sent > 0 => lines.push(format!("sent {sent}")),
+            Ending::Failed(_) | Ending::LeftOut(_) => {}
+        }
+
+        let kept_keys = format!(
+            "newer records have their keys (keys: {})",
+            outcome.kept_keys
+        );
+        for (count, cause) in [
+            (outcome.already_there, "they are at their old offsets"),
+            (outcome.rescued_twice, "they were rescued twice"),
+            (outcome.superseded, &kept_keys),
+        ] {
+            if count > 0 {
+                lines.push(format!("left out {}: {cause}", records(count)));
+            }
+        }
+
+        for raced in &outcome.raced_keys {
+            lines.push(format!(
+                "RACED: key {} has an old value again; write the record at offset {} of partition \
+                 {} once more",
+                raced.key, raced.offset, raced.partition
+            ));
+        }
+        match &self.ending {
+            Ending::LeftOut(cause @ LeftOut::Replayed) => lines.push(cause.to_string()),
+            Ending::LeftOut(cause) => lines.push(format!(
+                "left out: {cause}; to send it anyway, use --topics {}",
+                self.rescue.topic
+            )),
+            Ending::Failed(cause) => lines.push(format!("FAILED: {cause}")),
+            Ending::WouldReplay | Ending::Replayed => {}
+        }
+        lines
+    }
+}
+
+fn records(count: u64) -> String {
+    format!("{count} record{}", if count == 1 { "" } else { "s" })
+}
+
+fn warnings(rows: &[Row]) -> Vec<String> {
+    let mut warnings: Vec<String> = rows.iter().flat_map(Row::warnings).collect();
+    if rows.iter().any(|row| row.outcome.sent > 0) {
+        warnings.extend(WARNINGS.map(str::to_owned));
+    }
+    warnings
+}
+
+pub(super) fn exit_code(rows: &[Row]) -> u8 {
+    if rows
+        .iter()
+        .any(|row| matches!(row.ending, Ending::Failed(_)))
+    {
+        exit::FAILED
+    } else if rows.iter().any(|row| !row.outcome.raced_keys.is_empty()) {
+        exit::HAS_TASKS
+    } else {
+        exit::DONE
+    }
+}
+
+pub(super) fn text(rows: &[Row]) -> String {
+    if rows.is_empty() {
+        return "There is no rescue topic.\n".to_owned();
+    }
+
+    // A write to a string cannot fail.
+    let mut text = String::new();
+    for row in rows {
+        writeln!(text, "{} at {}", row.rescue.topic, row.rescue.site.name).ok();
+        for line in row.lines() {
+            writeln!(text, "  {line}").ok();
+        }
+    }
+
+    let warnings = warnings(rows);
+    if !warnings.is_empty() {
+        writeln!(text, "\nWARNING: {}", warnings.join("\nWARNING: ")).ok();
+    }
+
+    let commands: Vec<String> = rows.iter().filter_map(Row::delete_command).collect();
+    if !commands.is_empty() {
+        let commands = commands.join("\n  ");
+        let heading = "truemirror deletes nothing. To delete the replayed rescue topics:";
+        writeln!(text, "\n{heading}\n  {commands}").ok();
+    }
+    text
+}
+
+#[derive(Serialize)]
+struct Document<'r> {
+    rescue_topics: Vec<JsonRow<'r>>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct JsonRow<'r> {
+    rescue_topic: &'r str,
+    cluster: &'r str,
+    topic: &'r str,
+    active: Option<&'r str>,
+    result: &'static str,
+    reason: Option<String>,
+    #[serde(flatten)]
+    outcome: &'r Outcome,
+    delete_command: Option<String>,
+}
+
+pub(super) fn json(rows: &[Row]) -> String {
+    let rescue_topics = rows.iter().map(|row| {
+        let (result, reason) = match &row.ending {
+            Ending::WouldReplay => ("would-replay", None),
+            Ending::Replayed | Ending::LeftOut(LeftOut::Replayed) => ("replayed", None),
+            Ending::LeftOut(cause) => ("left-out", Some(cause.to_string())),
+            Ending::Failed(cause) => ("failed", Some(cause.clone())),
+        };
+        JsonRow {
+            rescue_topic: &row.rescue.topic,
+            cluster: &row.rescue.site.name,
+            topic: &row.topic,
+            active: row.active.as_deref(),
+            result,
+            reason,
+            outcome: &row.outcome,
+            delete_command: row.delete_command(),
+        }
+    });
+
+    let document = Document {
+        rescue_topics: rescue_topics.collect(),
+        warnings: warnings(rows),
+    };
+    format!("{}\n", to_json(&document))
+}

@@ -1,0 +1,99 @@
+//! Decides which rescue topics a replay leaves out. Must not look at a record.
+
+use std::fmt;
+
+use crate::topics::applications::{Application, application_of};
+
+/// How the command line selects a rescue topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SelectedBy {
+    /// `--all`, or a regular expression.
+    Pattern,
+    /// The name of the topic whose records it has.
+    TopicName,
+    OwnName,
+}
+
+/// What has been done about a rescue topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handled {
+    NotYet,
+    /// An operator has ended its task with `recover`.
+    Acknowledged,
+    Replayed,
+}
+
+/// Why a replay sends nothing of a rescue topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftOut {
+    Replayed,
+    Acknowledged,
+    Internal(Application),
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Replayed => formatter.write_str("an earlier call has replayed all its records"),
+            Self::Acknowledged => formatter.write_str(
+                "an operator has acknowledged it, and may have sent its records by hand",
+            ),
+            Self::Internal(application) => write!(
+                formatter,
+                "these are internal records of {application}, and {}",
+                harm(*application)
+            ),
+        }
+    }
+}
+
+/// The harm of old records in an internal topic.
+const fn harm(application: Application) -> &'static str {
+    match application {
+        Application::Streams => {
+            "the application computes them again from its input, so they would count twice"
+        }
+        Application::Connect => "they would set back the positions and settings of connectors",
+        Application::SchemaRegistry => "their schema ids can belong to other schemas by now",
+    }
+}
+
+/// Why a rescue topic of `topic` is left out. A name on the command line overrides the caution,
+/// because an ordinary topic can have a name like that of an internal topic.
+pub fn left_out(topic: &str, selected_by: SelectedBy, handled: Handled) -> Option<LeftOut> {
+    match (handled, selected_by) {
+        (Handled::Replayed, _) => Some(LeftOut::Replayed),
+        (_, SelectedBy::OwnName) | (Handled::NotYet, SelectedBy::TopicName) => None,
+        (Handled::Acknowledged, _) => Some(LeftOut::Acknowledged),
+        (Handled::NotYet, SelectedBy::Pattern) => application_of(topic).map(LeftOut::Internal),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Handled::{Acknowledged, NotYet, Replayed};
+    use super::SelectedBy::{OwnName, Pattern, TopicName};
+    use super::*;
+
+    #[test]
+    fn only_a_name_selects_an_internal_or_an_acknowledged_topic() {
+        let of_streams = Some(LeftOut::Internal(Application::Streams));
+        for (topic, selected_by, handled, expected) in [
+            ("orders", Pattern, NotYet, None),
+            ("a-changelog", Pattern, NotYet, of_streams),
+            ("a-changelog", TopicName, NotYet, None),
+            ("orders", Pattern, Acknowledged, Some(LeftOut::Acknowledged)),
+            (
+                "orders",
+                TopicName,
+                Acknowledged,
+                Some(LeftOut::Acknowledged),
+            ),
+            ("orders", OwnName, Acknowledged, None),
+            ("orders", OwnName, Replayed, Some(LeftOut::Replayed)),
+        ] {
+            let found = left_out(topic, selected_by, handled);
+            assert_eq!(found, expected, "{topic} {selected_by:?} {handled:?}");
+        }
+    }
+}

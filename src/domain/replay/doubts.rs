@@ -1,0 +1,186 @@
+//! Decides whether the log of a compacted topic still shows every key that clients have written
+//! since the failover. Must not read a log.
+
+use std::fmt;
+use std::time::Duration;
+
+/// Why a replay into a compacted topic can put an old value over a newer one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Doubt {
+    ProducersWrite,
+    TombstonesMayBeGone,
+    RecordsRemoved,
+    FailoverOffsetUnknown,
+    PartitionsAdded,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::ProducersWrite => {
+                "producers write to it or have a transaction open, and Kafka has no conditional \
+                 write (stop them for the replay)"
+            }
+            Self::TombstonesMayBeGone => {
+                "the failover can be longer ago than its delete.retention.ms, so tombstones may \
+                 have expired, and deleted keys would come back"
+            }
+            Self::RecordsRemoved => "it has lost records that clients wrote after the failover",
+            Self::FailoverOffsetUnknown => {
+                "the offset of the failover is not recorded, and it has later timestamps in front \
+                 of the old offsets of the rescued records"
+            }
+            Self::PartitionsAdded => {
+                "it has got more partitions, so the newer record of a key can be in another one"
+            }
+        })
+    }
+}
+
+/// The last stop of a copy into the cluster that did not have the rescued records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordedStop {
+    /// The end of the copied records of the partition.
+    pub offset: i64,
+    /// Only a pair records the time of its commands.
+    pub time_ms: Option<i64>,
+}
+
+/// The facts about one partition with rescued records.
+#[derive(Clone, Copy, Debug)]
+pub struct Fork {
+    pub stop: Option<RecordedStop>,
+    /// The lowest old offset of a rescued record, and the timestamp of that record.
+    pub first_rescued_offset: i64,
+    pub first_rescued_ms: i64,
+    /// The first offset of the active log with a later timestamp than that record.
+    pub first_later_offset: Option<i64>,
+    pub active_start: i64,
+    pub active_end: i64,
+}
+
+impl Fork {
+    /// A stop behind the first rescued record belongs to a later switch.
+    fn failover(&self) -> Option<RecordedStop> {
+        let stop = self.stop?;
+        (stop.offset <= self.first_rescued_offset).then_some(stop)
+    }
+
+    /// The first offset of the active log whose record counts as newer than the rescued ones. It
+    /// lies in front of the first rescued record if the first lost offsets were aborted or cleaned.
+    pub fn offset(&self) -> i64 {
+        let failover = self.failover();
+        failover.map_or(self.first_rescued_offset, |stop| stop.offset)
+    }
+
+    /// `tombstones_kept` is the `delete.retention.ms` of the active topic.
+    pub fn doubts(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<Doubt> {
+        let mut doubts = Vec::new();
+        let is_before_rescued = |offset| offset < self.first_rescued_offset;
+        if self.failover().is_none() && self.first_later_offset.is_some_and(is_before_rescued) {
+            doubts.push(Doubt::FailoverOffsetUnknown);
+        }
+
+        let has_newer_offsets = self.active_end > self.offset();
+        if !has_newer_offsets {
+            return doubts;
+        }
+
+        if self.active_start > self.offset() {
+            doubts.push(Doubt::RecordsRemoved);
+        }
+        if self.age(now_ms).is_none_or(|age| age >= tombstones_kept) {
+            doubts.push(Doubt::TombstonesMayBeGone);
+        }
+        doubts
+    }
+
+    /// The highest age of a tombstone that is newer than a rescued record. Such a tombstone has
+    /// come after the failover and after the first rescued record. A time in the future proves
+    /// nothing.
+    fn age(&self, now_ms: i64) -> Option<Duration> {
+        let failover_ms = self.failover().and_then(|stop| stop.time_ms);
+        let times = failover_ms.into_iter().chain([self.first_rescued_ms]);
+        let ages = times.filter_map(|time_ms| u64::try_from(now_ms.checked_sub(time_ms)?).ok());
+        ages.min().map(Duration::from_millis)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Doubt::{FailoverOffsetUnknown, RecordsRemoved, TombstonesMayBeGone};
+    use super::*;
+
+    const NOW_MS: i64 = 100_000;
+    const KEPT: Duration = Duration::from_secs(10);
+    const RECENT: Fork = Fork {
+        stop: stop(100, None),
+        first_rescued_offset: 105,
+        first_rescued_ms: 95_000,
+        first_later_offset: Some(100),
+        active_start: 0,
+        active_end: 200,
+    };
+
+    const fn stop(offset: i64, time_ms: Option<i64>) -> Option<RecordedStop> {
+        Some(RecordedStop { offset, time_ms })
+    }
+
+    #[test]
+    fn newer_records_begin_at_the_failover_or_else_at_the_first_rescued_offset() {
+        for (stop, offset) in [(stop(100, None), 100), (stop(150, None), 105), (None, 105)] {
+            assert_eq!(Fork { stop, ..RECENT }.offset(), offset);
+        }
+    }
+
+    #[test]
+    fn a_log_that_may_hide_a_newer_record_is_in_doubt() {
+        type Change = fn(&mut Fork);
+        let cases: [(Change, &[Doubt]); 9] = [
+            (|_| {}, &[]),
+            (
+                |fork| fork.first_rescued_ms = 90_000,
+                &[TombstonesMayBeGone],
+            ),
+            (
+                |fork| fork.first_rescued_ms = 200_000,
+                &[TombstonesMayBeGone],
+            ),
+            (|fork| fork.active_start = 101, &[RecordsRemoved]),
+            (|fork| fork.stop = None, &[FailoverOffsetUnknown]),
+            (
+                |fork| {
+                    fork.stop = None;
+                    fork.first_later_offset = Some(105);
+                },
+                &[],
+            ),
+            (
+                |fork| {
+                    fork.first_rescued_ms = 1;
+                    fork.stop = stop(100, Some(95_000));
+                },
+                &[],
+            ),
+            (
+                |fork| {
+                    fork.first_rescued_ms = 1;
+                    fork.stop = stop(150, Some(95_000));
+                },
+                &[FailoverOffsetUnknown, TombstonesMayBeGone],
+            ),
+            (
+                |fork| {
+                    fork.first_rescued_ms = 1;
+                    fork.active_end = 100;
+                },
+                &[],
+            ),
+        ];
+        for (change, doubts) in cases {
+            let mut fork = RECENT;
+            change(&mut fork);
+            assert_eq!(fork.doubts(KEPT, NOW_MS), doubts, "{fork:?}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! The decisions of `truemirror replay`. Must not read or send records.
+
+pub mod active;
+pub mod choice;
+pub mod doubts;
+pub mod keys;

@@ -1,0 +1,364 @@
+//! A transactional producer with one request at a time. Must not choose or split batches.
+//!
+//! It speaks the first version of the transaction protocol, which all brokers know: the client adds
+//! each partition, and the epoch stays the same from one transaction to the next.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest};
+use tokio::time::{Instant, sleep};
+use truemirror_domain::append::Response;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{
+    BatchHeader, Codec, ProducerEpoch, ProducerId, Sequence, TopicPartition,
+};
+use truemirror_host::boxed;
+use truemirror_host::random::random;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::produce::{
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
+};
+use truemirror_wire::api::producers::InitProducerIdRequest;
+use truemirror_wire::encode::{BatchOptions, EncodeError, encode_batch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
+use truemirror_wire::schema::{RecordSlices, Request};
+
+use super::append::classify;
+use crate::cluster::{Cluster, Lane, Topics};
+use crate::consumer_groups::committed::is_retriable_group_error;
+use crate::consumer_groups::offsets::coordinators_of_type;
+use crate::network::backoff::Backoff;
+use crate::offsets::{broker_message, broker_timeout_ms};
+
+/// `FindCoordinatorRequest.CoordinatorType.TRANSACTION`.
+const TRANSACTION: i8 = 1;
+
+/// The coordinator aborts the transaction of a killed producer after this time. Until then
+/// read_committed consumers of its partitions wait.
+const TRANSACTION_TIMEOUT_MS: i32 = 30_000;
+
+/// The time limit of a request with all its retries.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Why a step of a transaction has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProducerError {
+    /// The log does not have the batch. Only after this error the transaction can go on.
+    #[error("{code}{}", broker_message(message.as_deref()))]
+    BatchRefused {
+        code: ErrorCode,
+        message: Option<Arc<str>>,
+    },
+    #[error("another producer has taken the transactional id, or the transaction has timed out")]
+    Fenced,
+    #[error("{api} was refused: {code}")]
+    Refused { api: &'static str, code: ErrorCode },
+    #[error("{api} has failed for {PATIENCE:?}: {cause}")]
+    Unavailable { api: &'static str, cause: String },
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+}
+
+/// Why one attempt has failed.
+enum Failure {
+    Code(ErrorCode),
+    NoResponse(String),
+}
+
+impl<E: std::error::Error + 'static> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self::NoResponse(chain(&error).to_string())
+    }
+}
+
+/// The holder of a transactional id.
+#[derive(Debug)]
+pub struct TransactionalProducer {
+    cluster: Cluster,
+    transactional_id: Arc<str>,
+    producer_id: ProducerId,
+    epoch: ProducerEpoch,
+    next_sequences: BTreeMap<TopicPartition, Sequence>,
+    /// The partitions of the open transaction.
+    added: BTreeSet<TopicPartition>,
+}
+
+impl TransactionalProducer {
+    /// Takes the id from every earlier producer. When this returns, the last transaction of the id
+    /// has its markers in all partitions.
+    #[boxed]
+    pub async fn take(
+        cluster: &Cluster,
+        transactional_id: Arc<str>,
+    ) -> Result<Self, ProducerError> {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(Arc::clone(&transactional_id)),
+            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
+            ..InitProducerIdRequest::default()
+        };
+        let response = call_coordinator(cluster, &transactional_id, &request, |response| {
+            response.error_code
+        })
+        .await?;
+
+        Ok(Self {
+            cluster: cluster.clone(),
+            transactional_id,
+            producer_id: response.producer_id,
+            epoch: response.producer_epoch,
+            next_sequences: BTreeMap::new(),
+            added: BTreeSet::new(),
+        })
+    }
+
+    pub const fn producer_id(&self) -> ProducerId {
+        self.producer_id
+    }
+
+    /// Appends the records as one batch, and returns the offset of the first. Begins a transaction
+    /// if none is open. Ignores the offsets in the records.
+    #[boxed]
+    pub async fn send(
+        &mut self,
+        partition: &TopicPartition,
+        records: &[Record],
+        codec: Codec,
+    ) -> Result<i64, ProducerError> {
+        self.add(partition).await?;
+
+        let sequence = self.next_sequences.get(partition).copied();
+        let sequence = sequence.unwrap_or(Sequence(0));
+        let options = BatchOptions {
+            flags: BatchHeader::TRANSACTIONAL,
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+            base_sequence: sequence.0,
+            ..BatchOptions::plain(codec)
+        };
+        let numbered = (0..).zip(records).map(|(offset, record)| Record {
+            offset,
+            ..record.clone()
+        });
+        let batch = encode_batch(&numbered.collect::<Vec<_>>(), 0, &options)?;
+
+        // The broker recognises a repeated batch by its sequence.
+        let sendings = AtomicU32::new(0);
+        let response = retry(ProduceRequest::NAME, || {
+            self.produce(partition, batch.clone(), &sendings)
+        })
+        .await?;
+
+        let code = response.error_code;
+        if code.is_none() {
+            let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
+            self.next_sequences
+                .insert(partition.clone(), sequence.plus(count));
+            return Ok(response.base_offset);
+        }
+
+        // The refusal of a repetition does not prove that the log lacks the batch.
+        if sendings.into_inner() > 1 {
+            let api = ProduceRequest::NAME;
+            return Err(ProducerError::Refused { api, code });
+        }
+        let message = response.error_message;
+        Err(ProducerError::BatchRefused { code, message })
+    }
+
+    /// After an error the transaction may be committed or not.
+    #[boxed]
+    pub async fn commit(&mut self) -> Result<(), ProducerError> {
+        self.end(EndTxnRequest::default().with_committed(true))
+            .await
+    }
+
+    /// Aborts the open transaction, if there is one.
+    #[boxed]
+    pub async fn abort(&mut self) -> Result<(), ProducerError> {
+        self.end(EndTxnRequest::default().with_committed(false))
+            .await
+    }
+
+    async fn end(&mut self, request: EndTxnRequest) -> Result<(), ProducerError> {
+        if std::mem::take(&mut self.added).is_empty() {
+            return Ok(());
+        }
+
+        let request = request
+            .with_transactional_id(text(&self.transactional_id))
+            .with_producer_id(self.producer_id.0.into())
+            .with_producer_epoch(self.epoch.0);
+        call_coordinator(
+            &self.cluster,
+            &self.transactional_id,
+            &request,
+            |response| ErrorCode(response.error_code),
+        )
+        .await?;
+        Ok(())
+    }
+
+    async fn add(&mut self, partition: &TopicPartition) -> Result<(), ProducerError> {
+        if self.added.contains(partition) {
+            return Ok(());
+        }
+
+        let topic = AddPartitionsToTxnTopic::default()
+            .with_name(text(&partition.topic))
+            .with_partitions(vec![partition.partition]);
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(text(&self.transactional_id))
+            .with_v3_and_below_producer_id(self.producer_id.0.into())
+            .with_v3_and_below_producer_epoch(self.epoch.0)
+            .with_v3_and_below_topics(vec![topic]);
+        call_coordinator(
+            &self.cluster,
+            &self.transactional_id,
+            &request,
+            |response| {
+                let topics = response.results_by_topic_v3_and_below.iter();
+                let result = topics.flat_map(|topic| &topic.results_by_partition).next();
+                result.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |result| {
+                    ErrorCode(result.partition_error_code)
+                })
+            },
+        )
+        .await?;
+
+        self.added.insert(partition.clone());
+        Ok(())
+    }
+
+    /// One attempt. The response accepts or refuses the batch.
+    async fn produce(
+        &self,
+        partition: &TopicPartition,
+        batch: Bytes,
+        sendings: &AtomicU32,
+    ) -> Result<PartitionProduceResponse, Failure> {
+        let outcome = self.produce_at_leader(partition, batch, sendings).await;
+        if outcome.is_err() {
+            // The partition may have another leader. If the refresh fails, so does the next
+            // attempt.
+            let topics = Topics::Named(vec![Arc::clone(&partition.topic)]);
+            self.cluster.refresh(topics).await.ok();
+        }
+        outcome
+    }
+
+    async fn produce_at_leader(
+        &self,
+        partition: &TopicPartition,
+        batch: Bytes,
+        sendings: &AtomicU32,
+    ) -> Result<PartitionProduceResponse, Failure> {
+        let leader = self.cluster.leader(partition);
+        let (leader, _) = leader.ok_or(Failure::Code(ErrorCode::LEADER_NOT_AVAILABLE))?;
+        let connection = self.cluster.broker(leader, Lane::Produce(0)).await?;
+
+        let timeout = self.cluster.options().request_timeout;
+        let request = ProduceRequest {
+            transactional_id: Some(Arc::clone(&self.transactional_id)),
+            acks: -1,
+            timeout_ms: broker_timeout_ms(timeout),
+            topic_data: vec![TopicProduceData {
+                name: Arc::clone(&partition.topic),
+                partition_data: vec![PartitionProduceData {
+                    index: partition.partition,
+                    records: RecordSlices(vec![batch]),
+                }],
+                ..TopicProduceData::default()
+            }],
+        };
+        sendings.fetch_add(1, Ordering::Relaxed);
+        let topics = connection
+            .enqueue_produce(&request, timeout)
+            .await?
+            .responses;
+
+        let mut responses = topics
+            .into_iter()
+            .flat_map(|topic| topic.partition_responses);
+        let response = responses.next();
+        let response = response.ok_or(Failure::Code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+        match classify(&response) {
+            Response::Appended { .. } | Response::Refused(_) => Ok(response),
+            _ => Err(Failure::Code(response.error_code)),
+        }
+    }
+}
+
+/// Sends a request to the coordinator of a transactional id, until `code_of` its response is no
+/// error.
+async fn call_coordinator<R: Request>(
+    cluster: &Cluster,
+    transactional_id: &Arc<str>,
+    request: &R,
+    code_of: fn(&R::Response) -> ErrorCode,
+) -> Result<R::Response, ProducerError> {
+    let timeout = cluster.options().request_timeout;
+    let attempt = || async move {
+        let keys = from_ref(transactional_id);
+        let mut coordinators = coordinators_of_type(cluster, TRANSACTION, keys, timeout).await?;
+        let coordinator = coordinators.remove(transactional_id);
+        let coordinator = coordinator.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        let coordinator = coordinator.map_err(Failure::Code)?;
+
+        let connection = cluster.broker(coordinator, Lane::Groups).await?;
+        let response = connection.call(request, timeout).await?;
+        code_of(&response).ok().map_err(Failure::Code)?;
+        Ok::<_, Failure>(response)
+    };
+    retry(R::NAME, attempt).await
+}
+
+async fn retry<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
+    api: &'static str,
+    attempt: impl Fn() -> F + Send,
+) -> Result<T, ProducerError> {
+    let deadline = Instant::now() + PATIENCE;
+    let mut failures = 0_u32;
+    loop {
+        let cause = match attempt().await {
+            Ok(response) => return Ok(response),
+            Err(Failure::NoResponse(cause)) => cause,
+            Err(Failure::Code(code)) if is_retriable(code) => code.to_string(),
+            Err(Failure::Code(code)) if is_fenced(code) => return Err(ProducerError::Fenced),
+            Err(Failure::Code(code)) => return Err(ProducerError::Refused { api, code }),
+        };
+        if Instant::now() >= deadline {
+            return Err(ProducerError::Unavailable { api, cause });
+        }
+
+        failures = failures.saturating_add(1);
+        sleep(Backoff::default().pause(failures, random())).await;
+    }
+}
+
+fn is_retriable(code: ErrorCode) -> bool {
+    is_retriable_group_error(code)
+        || matches!(
+            code,
+            ErrorCode::CONCURRENT_TRANSACTIONS
+                | ErrorCode::NETWORK_EXCEPTION
+                | ErrorCode::NOT_ENOUGH_REPLICAS
+                | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        )
+}
+
+const fn is_fenced(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::PRODUCER_FENCED
+            | ErrorCode::INVALID_PRODUCER_EPOCH
+            | ErrorCode::INVALID_PRODUCER_ID_MAPPING
+            | ErrorCode::INVALID_TXN_STATE
+    )
+}

@@ -1,0 +1,352 @@
+//! The journal: a topic in which each transaction of a replay records how far it has come. Must not
+//! choose the records of a replay.
+//!
+//! The offset of a consumer group would expire after a week, and a second call would then send
+//! everything again. No mirror copies the journal. Each cluster has the entries about the records
+//! that it has got, so readers take the journals of both clusters together.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::state_topic::values::new_replicas;
+use truemirror_domain::topics::rescue::JOURNAL_TOPIC;
+use truemirror_domain::types::{ProducerId, TopicId};
+use truemirror_host::boxed;
+use truemirror_kafka::admin::{NewTopic, create_topic};
+use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
+use truemirror_kafka::records::reader::VisibleBatch;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
+
+use super::error::ReplayError;
+use super::place::{PATIENCE, PAUSE, Place, Site};
+
+/// No broker deletes an entry, and none refuses it for the clock of its host.
+const CONFIGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+];
+
+/// The value of a record of the journal, as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// The topic that gets the records.
+    topic: String,
+    rescue_topic: String,
+    rescue_topic_id: String,
+    #[serde(flatten)]
+    step: Step,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub(super) enum Step {
+    Sent {
+        partition: i32,
+        /// Each record of the rescue partition below this offset is sent or left out.
+        position: i64,
+        producer_id: i64,
+        /// The offsets that the records of this transaction have got.
+        offsets: Vec<Range<i64>>,
+    },
+    /// All partitions are sent, and the keys that raced are known.
+    Complete { sum_of_ends: i64 },
+    /// A step that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+impl Entry {
+    pub(super) fn new(target: &Place, rescue: &Place, step: Step) -> Self {
+        Self {
+            topic: target.topic.to_string(),
+            rescue_topic: rescue.topic.to_string(),
+            rescue_topic_id: hexadecimal(rescue.topic_id),
+            step,
+        }
+    }
+
+    pub(super) fn record(&self) -> Record {
+        Record {
+            offset: 0,
+            timestamp: truemirror_host::wall_clock_ms(),
+            key: Some(self.rescue_topic.clone().into()),
+            // Only a map with other keys than strings has no JSON.
+            value: serde_json::to_vec(self).ok().map(Into::into),
+            headers: Vec::new(),
+        }
+    }
+}
+
+fn hexadecimal(topic_id: TopicId) -> String {
+    format!("{:032x}", u128::from_be_bytes(topic_id.0))
+}
+
+/// How far a reader goes in a journal with an open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// It ends at that transaction, and can miss the newest entries.
+    Decided,
+    /// It waits for the end of that transaction.
+    Everything,
+}
+
+/// The entries of the journals of some clusters.
+#[derive(Debug, Default)]
+pub struct Journal {
+    entries: Vec<StoredEntry>,
+}
+
+#[derive(Debug)]
+struct StoredEntry {
+    cluster_id: Option<Arc<str>>,
+    entry: Entry,
+}
+
+impl Journal {
+    /// The journal topic of a cluster, if it has one.
+    pub(super) async fn find(site: &Site) -> Result<Option<Place>, ReplayError> {
+        site.describe(JOURNAL_TOPIC).await
+    }
+
+    /// The journal topic of a cluster, which is created if it is missing.
+    pub(super) async fn create(site: &Site, replicas: i16) -> Result<Place, ReplayError> {
+        if let Some(place) = Self::find(site).await? {
+            return Ok(place);
+        }
+
+        let cluster = &site.cluster;
+        let topic = NewTopic {
+            name: JOURNAL_TOPIC.into(),
+            partitions: 1,
+            replication_factor: new_replicas(replicas, cluster.leaders().brokers.len()),
+            configs: Vec::from(CONFIGS.map(|(key, value)| (key.into(), value.into()))),
+        };
+        let controller = cluster.controller().await?;
+        let validate_only = false;
+        let timeout = cluster.options().request_timeout;
+        if let Err(error) = create_topic(&controller, &topic, validate_only, timeout).await
+            && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+        {
+            return Err(ReplayError::NoJournal(Box::new(error)));
+        }
+
+        // Brokers learn of the topic a moment later.
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let found = Self::find(site).await;
+            if let Ok(Some(place)) = found {
+                return Ok(place);
+            }
+            if Instant::now() >= deadline {
+                found?;
+                return Err(site.hides(JOURNAL_TOPIC, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Adds the entries of a cluster, if it has a journal.
+    #[boxed]
+    pub async fn read_at(&mut self, site: &Site, reach: Reach) -> Result<(), ReplayError> {
+        match Self::find(site).await? {
+            Some(place) => self.read(&place, reach).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn read(&mut self, place: &Place, reach: Reach) -> Result<(), ReplayError> {
+        let bounds = place.bounds(0).await?;
+        let end = match reach {
+            Reach::Decided => bounds.stable,
+            Reach::Everything => bounds.end,
+        };
+
+        let mut reader = place.log(0).read(bounds.start..end, ReadCommitted);
+        while let Some(batch) = reader.next().await? {
+            for record in batch.records {
+                let value = record.value.unwrap_or_default();
+                let entry = serde_json::from_slice(&value);
+                let entry = entry.map_err(|_| ReplayError::BadEntry {
+                    partition: place.partition(0),
+                    offset: record.offset,
+                })?;
+                let cluster_id = place.site.cluster.cluster_id();
+                self.entries.push(StoredEntry { cluster_id, entry });
+            }
+        }
+        Ok(())
+    }
+
+    fn steps(&self, rescue_topic: &str, topic_id: TopicId) -> Vec<&Step> {
+        let id = hexadecimal(topic_id);
+        let entries = self.entries.iter().map(|stored| &stored.entry);
+        entries
+            .filter(|entry| entry.rescue_topic == rescue_topic && entry.rescue_topic_id == id)
+            .map(|entry| &entry.step)
+            .collect()
+    }
+
+    /// True if a replay has ended, and the rescue topic has got no record since.
+    pub fn is_complete(&self, rescue_topic: &str, topic_id: TopicId, sum_of_ends: i64) -> bool {
+        let steps = self.steps(rescue_topic, topic_id);
+        steps.contains(&&Step::Complete { sum_of_ends })
+    }
+
+    /// The offset of a rescue partition at which its replay goes on.
+    pub(super) fn position(&self, rescue: &Place, index: i32) -> i64 {
+        let steps = self.steps(&rescue.topic, rescue.topic_id).into_iter();
+        let positions = steps.filter_map(|step| match step {
+            Step::Sent {
+                partition,
+                position,
+                ..
+            } if *partition == index => Some(*position),
+            _ => None,
+        });
+        positions.max().unwrap_or(0)
+    }
+
+    /// The records in a partition of `target` that came from the rescue topics whose names `fit`.
+    pub(super) fn replayed(
+        &self,
+        target: &Place,
+        index: i32,
+        fits: impl Fn(&str) -> bool,
+    ) -> Replayed {
+        let mut replayed = Replayed::default();
+        for StoredEntry { cluster_id, entry } in &self.entries {
+            if let Step::Sent {
+                partition,
+                producer_id,
+                offsets,
+                ..
+            } = &entry.step
+                && *partition == index
+                && *entry.topic == *target.topic
+                && fits(&entry.rescue_topic)
+            {
+                let writer = if *cluster_id == target.site.cluster.cluster_id() {
+                    Writer::Replay(ProducerId(*producer_id))
+                } else {
+                    Writer::Mirror
+                };
+                replayed.add(writer, offsets);
+            }
+        }
+        replayed
+    }
+}
+
+/// Who has put replayed records into a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Writer {
+    Replay(ProducerId),
+    /// The replay went to the other cluster, which was active then.
+    Mirror,
+}
+
+/// The offsets of one log that have replayed records. An offset alone proves nothing: after a
+/// failover that has lost these records, clients get the same offsets. So the producer must fit
+/// too.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replayed {
+    spans: Vec<(Writer, Range<i64>)>,
+}
+
+impl Replayed {
+    pub(super) fn add(&mut self, writer: Writer, offsets: &[Range<i64>]) {
+        let spans = offsets.iter().map(|range| (writer, range.clone()));
+        self.spans.extend(spans);
+    }
+
+    /// Tells for the offsets of a batch whether they have replayed records. A mirror can have
+    /// joined such records with those of clients.
+    pub(super) fn in_batch(&self, batch: &VisibleBatch) -> impl Fn(i64) -> bool + use<> {
+        let writer = if is_of_truemirror(batch.producer_id) {
+            Writer::Mirror
+        } else {
+            Writer::Replay(batch.producer_id)
+        };
+
+        let mut ranges = Vec::new();
+        for (span_writer, range) in &self.spans {
+            let overlaps = range.start < batch.end_offset && batch.base_offset < range.end;
+            if *span_writer == writer && overlaps {
+                ranges.push(range.clone());
+            }
+        }
+        move |offset| ranges.iter().any(|range| range.contains(&offset))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::append::producer_id;
+    use truemirror_domain::types::{LeaderEpoch, TopicPartition};
+
+    use super::*;
+
+    #[test]
+    fn stored_entries_stay_readable() {
+        let sent = Step::Sent {
+            partition: 2,
+            position: 40,
+            producer_id: 7,
+            offsets: vec![100..130, 135..145],
+        };
+        for (step, json) in [
+            (
+                sent,
+                r#""step":"sent","partition":2,"position":40,"producer_id":7,
+                "offsets":[{"start":100,"end":130},{"start":135,"end":145}]"#,
+            ),
+            (
+                Step::Complete { sum_of_ends: 9 },
+                r#""step":"complete","sum_of_ends":9,"later_field":1"#,
+            ),
+            (Step::Other, r#""step":"later_step","later_field":1"#),
+        ] {
+            let json =
+                format!(r#"{{"topic":"t","rescue_topic":"r","rescue_topic_id":"1",{json}}}"#);
+            let entry: Entry = serde_json::from_str(&json).unwrap();
+            assert_eq!(entry.step, step);
+
+            let written = entry.record().value.unwrap();
+            assert_eq!(serde_json::from_slice::<Entry>(&written).unwrap(), entry);
+        }
+    }
+
+    #[test]
+    fn a_replayed_record_has_the_offset_and_the_producer_of_its_entry() {
+        let mut replayed = Replayed::default();
+        replayed.add(Writer::Replay(ProducerId(7)), &[10..12, 14..15]);
+        replayed.add(Writer::Mirror, &[11..13, 30..40]);
+
+        let of_mirror = producer_id("m", &TopicPartition::new("t", 0), 0);
+        for (producer_id, offsets) in [
+            (ProducerId(7), vec![10, 11, 14]),
+            (ProducerId(8), vec![]),
+            (of_mirror, vec![11, 12]),
+        ] {
+            let is_replayed = replayed.in_batch(&VisibleBatch {
+                base_offset: 10,
+                end_offset: 20,
+                producer_id,
+                leader_epoch: LeaderEpoch::NONE,
+                transactional: true,
+                aborts: None,
+                is_aborted: false,
+                size_bytes: 0,
+                records: Vec::new(),
+            });
+            let found: Vec<i64> = (10..20).filter(|offset| is_replayed(*offset)).collect();
+            assert_eq!(found, offsets, "{producer_id}");
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! Sends the records of a rescue topic to their topic at the active cluster. Must not choose the
+//! rescue topics or that cluster, and not delete anything.
+//!
+//! Each record arrives once, because a transaction has its records together with their entry in the
+//! journal. All replays into a topic have the same transactional id. A call takes this id before it
+//! reads the journal, so no earlier call can commit behind its back.
+
+mod error;
+mod journal;
+mod originals;
+mod partition;
+mod place;
+mod report;
+mod sender;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use truemirror_domain::replay::doubts::{Doubt, Fork, RecordedStop};
+use truemirror_domain::replay::keys::{NewerKeys, RescuedKeys};
+use truemirror_domain::topics::rescue::TRANSACTIONAL_PREFIX;
+use truemirror_host::{boxed, wall_clock_ms};
+use truemirror_kafka::offsets::times::look_up;
+use truemirror_kafka::records::transactional::TransactionalProducer;
+use truemirror_wire::records::Record;
+
+pub use self::error::ReplayError;
+use self::journal::Step;
+pub use self::journal::{Journal, Reach};
+use self::originals::Run;
+use self::partition::{KeyWatch, PartitionReplay};
+use self::place::Bounds;
+pub use self::place::{Place, Site};
+pub use self::report::{Outcome, Progress, RacedKey};
+use self::sender::{Sender, Session};
+use self::target::TargetConfigs;
+
+/// A compacted topic counts as quiet if it gets no record for so long.
+const QUIET_TIME: Duration = Duration::from_secs(3);
+
+/// Another rescue topic of the same topic. An interrupted repair can have saved a record in both.
+#[derive(Clone, Debug)]
+pub struct Sibling {
+    pub place: Place,
+    /// This call replays it first.
+    pub goes_first: bool,
+}
+
+/// What a replay does about the [doubts](Doubt) of a compacted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnDoubt {
+    Refuse,
+    Send,
+}
+
+/// The replay of one rescue topic.
+#[derive(Debug)]
+pub struct Replay {
+    pub rescue: Place,
+    /// The topic at the active cluster.
+    pub target: Place,
+    /// The other cluster. It has a journal if it was active during an earlier call.
+    pub standby: Site,
+    pub siblings: Vec<Sibling>,
+    /// By partition, where the state topics have one.
+    pub stops: BTreeMap<i32, RecordedStop>,
+    /// The number of replicas of a new journal, if the cluster has so many brokers.
+    pub journal_replicas: i16,
+    pub on_doubt: OnDoubt,
+}
+
+/// A rescue partition after the first read.
+struct Surveyed {
+    index: i32,
+    runs: Vec<Run>,
+    /// Earlier calls have dealt with the records below this offset.
+    resume_at: i64,
+    has_work: bool,
+    /// Only a compacted topic needs it.
+    fork: Option<Fork>,
+}
+
+/// A rescue topic after the first read.
+struct Survey {
+    partitions: Vec<Surveyed>,
+    /// Only a compacted topic needs them.
+    keys: Option<RescuedKeys>,
+    sum_of_ends: i64,
+}
+
+impl Replay {
+    /// Counts what [`Self::send`] would do, and writes nothing.
+    #[boxed]
+    pub async fn preview(
+        &self,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<(), ReplayError> {
+        let configs = self.inspect_target(outcome).await?;
+        let mut journal = Journal::default();
+        for site in [&self.target.site, &self.standby] {
+            journal.read_at(site, Reach::Decided).await?;
+        }
+
+        let survey = self.survey(configs, &journal, outcome, progress).await?;
+        self.replay_partitions(&survey, &journal, None, outcome, progress)
+            .await
+    }
+
+    #[boxed]
+    pub async fn send(
+        &self,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<(), ReplayError> {
+        let configs = self.inspect_target(outcome).await?;
+        let mut journal = Journal::default();
+        let mut session = self.take_over(&mut journal).await?;
+
+        let survey = self.survey(configs, &journal, outcome, progress).await?;
+        self.replay_partitions(&survey, &journal, Some(&mut session), outcome, progress)
+            .await?;
+
+        let sum_of_ends = survey.sum_of_ends;
+        session.commit(Step::Complete { sum_of_ends }).await?;
+
+        // The markers follow the response to a commit. This read waits for the last one, so that a
+        // `status` right after the command sees the entry.
+        Journal::default()
+            .read(&session.journal, Reach::Everything)
+            .await
+    }
+
+    async fn inspect_target(&self, outcome: &mut Outcome) -> Result<TargetConfigs, ReplayError> {
+        let configs = target::inspect(&self.target).await?;
+        outcome.gets_new_timestamps = configs.has_append_time;
+        Ok(configs)
+    }
+
+    /// Fences all earlier calls, and then reads their progress into `journal`.
+    async fn take_over(&self, journal: &mut Journal) -> Result<Session<'_>, ReplayError> {
+        let id: Arc<str> = format!("{TRANSACTIONAL_PREFIX}{}", self.target.topic).into();
+
+        // A call from before the last failover can still be writing to the standby.
+        if let Some(place) = Journal::find(&self.standby).await? {
+            TransactionalProducer::take(&self.standby.cluster, Arc::clone(&id)).await?;
+            journal.read(&place, Reach::Everything).await?;
+        }
+
+        let active = &self.target.site;
+        let place = Journal::create(active, self.journal_replicas).await?;
+        let producer = TransactionalProducer::take(&active.cluster, id).await?;
+        journal.read(&place, Reach::Everything).await?;
+
+        Ok(Session {
+            producer,
+            journal: place,
+            target: &self.target,
+            rescue: &self.rescue,
+        })
+    }
+
+    /// Reads the rescue topic once. Fails if its records must not be sent.
+    async fn survey(
+        &self,
+        configs: TargetConfigs,
+        journal: &Journal,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<Survey, ReplayError> {
+        let active_before = self.target.all_bounds().await?;
+        let quiet_at = Instant::now() + QUIET_TIME;
+        let keys = configs.tombstones_kept.map(|_| RescuedKeys::default());
+        let mut survey = self.read_runs(keys, journal, outcome, progress).await?;
+
+        let needed = survey.partitions.last().map_or(0, |last| last.index + 1);
+        let found = self.target.partitions;
+        if found < needed {
+            return Err(ReplayError::FewerPartitions { found, needed });
+        }
+
+        let Some(tombstones_kept) = configs.tombstones_kept else {
+            return Ok(survey);
+        };
+        let mut doubts = BTreeSet::new();
+        for partition in &mut survey.partitions {
+            partition.fork = self.fork(partition).await?;
+            if let Some(fork) = partition.fork
+                && partition.has_work
+            {
+                doubts.extend(fork.doubts(tombstones_kept, wall_clock_ms()));
+            }
+        }
+        if survey.partitions.iter().any(|partition| partition.has_work) {
+            sleep_until(quiet_at).await;
+            doubts.extend(self.doubts_of_topic(&active_before).await?);
+        }
+
+        let doubts = Vec::from_iter(doubts);
+        if self.on_doubt == OnDoubt::Refuse && !doubts.is_empty() {
+            return Err(ReplayError::Doubts(doubts));
+        }
+        outcome.accepted_doubts = doubts;
+        Ok(survey)
+    }
+
+    /// Finds the runs of all partitions with records, and adds their keys to `keys`.
+    async fn read_runs(
+        &self,
+        mut keys: Option<RescuedKeys>,
+        journal: &Journal,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<Survey, ReplayError> {
+        let all_bounds = self.rescue.all_bounds().await?;
+        for bounds in &all_bounds {
+            progress.expect(bounds.end.saturating_sub(bounds.start));
+        }
+
+        let mut partitions = Vec::new();
+        for (index, bounds) in (0..).zip(&all_bounds) {
+            let visit = |original: &Record| {
+                progress.count_surveyed();
+                if let (Some(keys), Some(key)) = (&mut keys, &original.key) {
+                    keys.add(key);
+                }
+            };
+            let runs = Run::all(&self.rescue.log(index), bounds.start..bounds.end, visit).await?;
+
+            let resume_at = journal.position(&self.rescue, index).max(bounds.start);
+            outcome.done_before += resume_at.saturating_sub(bounds.start);
+            if !runs.is_empty() {
+                partitions.push(Surveyed {
+                    index,
+                    runs,
+                    resume_at,
+                    has_work: resume_at < bounds.end,
+                    fork: None,
+                });
+            }
+        }
+
+        Ok(Survey {
+            partitions,
+            keys,
+            sum_of_ends: all_bounds.iter().map(|bounds| bounds.end).sum(),
+        })
+    }
+
+    async fn fork(&self, partition: &Surveyed) -> Result<Option<Fork>, ReplayError> {
+        let runs = partition.runs.iter();
+        let Some(first) = runs.min_by_key(|run| run.old_offsets.start()) else {
+            return Ok(None);
+        };
+
+        let index = partition.index;
+        let active = self.target.bounds(index).await?;
+        let cluster = &self.target.site.cluster;
+        let timeout = cluster.options().request_timeout;
+        let later_ms = first.first_ms.saturating_add(1);
+        let later = look_up(cluster, &self.target.partition(index), later_ms, timeout).await;
+        let later = later.map_err(Box::new)?;
+
+        Ok(Some(Fork {
+            stop: self.stops.get(&index).copied(),
+            first_rescued_offset: *first.old_offsets.start(),
+            first_rescued_ms: first.first_ms,
+            first_later_offset: later.map(|record| record.offset),
+            active_start: active.start,
+            active_end: active.end,
+        }))
+    }
+
+    /// The doubts that concern all partitions. `before` has the active logs a while ago.
+    async fn doubts_of_topic(&self, before: &[Bounds]) -> Result<Vec<Doubt>, ReplayError> {
+        let now = self.target.all_bounds().await?;
+        let is_written =
+            |(before, now): (&Bounds, &Bounds)| now.end != before.end || now.stable < now.end;
+
+        let mut doubts = Vec::new();
+        if before.iter().zip(&now).any(is_written) {
+            doubts.push(Doubt::ProducersWrite);
+        }
+        if self.target.partitions > self.rescue.partitions {
+            doubts.push(Doubt::PartitionsAdded);
+        }
+        Ok(doubts)
+    }
+
+    /// One partition at a time, so that the memory does not depend on the size of the topic.
+    async fn replay_partitions(
+        &self,
+        survey: &Survey,
+        journal: &Journal,
+        mut session: Option<&mut Session<'_>>,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<(), ReplayError> {
+        let name = &*self.rescue.topic;
+        let is_own_or_sibling = |other: &str| {
+            let mut siblings = self.siblings.iter();
+            other == name || siblings.any(|sibling| *sibling.place.topic == *other)
+        };
+
+        for partition in &survey.partitions {
+            let index = partition.index;
+            let watch = survey.keys.as_ref().zip(partition.fork);
+            let watch = watch.map(|(keys, fork)| KeyWatch {
+                keys: NewerKeys::new(keys),
+                offset: fork.offset(),
+                // The names of the rescue topics of one topic end with their times.
+                replayed: journal.replayed(&self.target, index, |other| other <= name),
+            });
+
+            let replay = PartitionReplay {
+                target: &self.target,
+                index,
+                active: self.target.bounds(index).await?,
+                resume_at: partition.resume_at,
+                sent_before: journal.replayed(&self.target, index, is_own_or_sibling),
+                handled_runs: self.handled_runs_of_siblings(journal, index).await?,
+                watch,
+                sender: session.as_mut().map(|session| Sender::new(session, index)),
+                outcome,
+                progress,
+            };
+            replay.replay(&partition.runs).await?;
+        }
+        Ok(())
+    }
+
+    async fn handled_runs_of_siblings(
+        &self,
+        journal: &Journal,
+        index: i32,
+    ) -> Result<Vec<Run>, ReplayError> {
+        let mut runs = Vec::new();
+        for Sibling { place, goes_first } in &self.siblings {
+            let handled_end = if *goes_first {
+                i64::MAX
+            } else {
+                journal.position(place, index)
+            };
+            if index >= place.partitions || handled_end == 0 {
+                continue;
+            }
+
+            let bounds = place.bounds(index).await?;
+            let positions = bounds.start..bounds.end.min(handled_end);
+            runs.extend(Run::all(&place.log(index), positions, |_| {}).await?);
+        }
+        Ok(runs)
+    }
+}

@@ -1,0 +1,248 @@
+//! Goes through the rescued records of one partition, and sends those that the active log lacks.
+//! Must not decide whether the replay may begin.
+
+use bytes::Bytes;
+use truemirror_domain::replay::keys::NewerKeys;
+use truemirror_kafka::record_format::describe_part;
+use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
+use truemirror_wire::records::Record;
+
+use super::error::ReplayError;
+use super::journal::{Replayed, Writer};
+use super::originals::{Finder, Rescued, Run};
+use super::place::{Bounds, Place};
+use super::report::{Outcome, Progress, RacedKey};
+use super::sender::Sender;
+
+/// Follows the active log of a compacted partition from the failover on.
+pub(super) struct KeyWatch<'k> {
+    pub(super) keys: NewerKeys<'k>,
+    /// The next offset to read.
+    pub(super) offset: i64,
+    /// The records of this rescue topic and of older ones. They do not count as newer records.
+    pub(super) replayed: Replayed,
+}
+
+impl KeyWatch<'_> {
+    /// Waits for open transactions below `end`.
+    async fn read_to(&mut self, target: &Place, index: i32, end: i64) -> Result<(), ReplayError> {
+        let mut reader = target.log(index).read(self.offset..end, ReadCommitted);
+        while let Some(batch) = reader.next().await? {
+            let is_replayed = self.replayed.in_batch(&batch);
+            for record in &batch.records {
+                match &record.key {
+                    Some(key) if is_replayed(record.offset) => self.keys.written_by_replay(key),
+                    Some(key) => self.keys.written_by_client(key, record.offset),
+                    None => {}
+                }
+            }
+        }
+
+        self.offset = self.offset.max(end);
+        Ok(())
+    }
+}
+
+/// What becomes of a rescued record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    AlreadyThere,
+    RescuedTwice,
+    Superseded,
+    Send,
+}
+
+/// The logs in which the records of one run may be already.
+struct Twins {
+    active: Finder,
+    rescued: Vec<Finder>,
+}
+
+/// One partition of a replay.
+pub(super) struct PartitionReplay<'p, 'r> {
+    pub(super) target: &'p Place,
+    pub(super) index: i32,
+    /// The active log when the work on this partition begins.
+    pub(super) active: Bounds,
+    /// Earlier calls have dealt with the rescue partition below this offset.
+    pub(super) resume_at: i64,
+    /// The records that replays have sent from this rescue topic and from its siblings.
+    pub(super) sent_before: Replayed,
+    /// The runs that a replay has dealt with, also those of other rescue topics.
+    pub(super) handled_runs: Vec<Run>,
+    /// Only a compacted topic has a watch.
+    pub(super) watch: Option<KeyWatch<'p>>,
+    /// A dry run has no sender.
+    pub(super) sender: Option<Sender<'p, 'r>>,
+    pub(super) outcome: &'p mut Outcome,
+    pub(super) progress: &'p Progress,
+}
+
+impl PartitionReplay<'_, '_> {
+    pub(super) async fn replay(mut self, runs: &[Run]) -> Result<(), ReplayError> {
+        let replayed = self.replay_runs(runs).await;
+
+        // The transactions in front of an error count, and their keys can have raced.
+        self.count_committed();
+        if replayed.is_err()
+            && let Some(sender) = &mut self.sender
+        {
+            sender.abort().await;
+        }
+        let checked = self.check_keys().await;
+        replayed.and(checked)
+    }
+
+    async fn replay_runs(&mut self, runs: &[Run]) -> Result<(), ReplayError> {
+        if let Some(watch) = &mut self.watch {
+            watch.offset = watch.offset.max(self.active.start);
+        }
+        self.follow_active_log().await?;
+
+        for run in runs {
+            self.replay_run(run).await?;
+            self.handled_runs.push(run.clone());
+        }
+        Ok(())
+    }
+
+    async fn replay_run(&mut self, run: &Run) -> Result<(), ReplayError> {
+        let mut twins = self.twins_of(run);
+        let mut reader = run.read();
+        while let Some(Rescued { position, original }) = reader.next().await? {
+            self.progress.count_handled();
+
+            // The watch must also learn of the records that an earlier call has found in the log.
+            let is_there = twins.active.has(&original).await?;
+            if is_there && let (Some(watch), Some(key)) = (&mut self.watch, &original.key) {
+                watch.keys.was_rescued(key, original.offset);
+            }
+            if position < self.resume_at {
+                continue;
+            }
+
+            let fate = if is_there {
+                Fate::AlreadyThere
+            } else {
+                self.fate_of_missing(&original, &mut twins).await?
+            };
+            self.carry_out(fate, position, original).await?;
+
+            if self.sender.as_ref().is_some_and(Sender::is_due) {
+                self.flush(position.saturating_add(1)).await?;
+            }
+        }
+
+        if run.positions.end > self.resume_at {
+            self.flush(run.positions.end).await?;
+        }
+        Ok(())
+    }
+
+    fn twins_of(&self, run: &Run) -> Twins {
+        let start = self.active.start.max(*run.old_offsets.start());
+        let end = self
+            .active
+            .stable
+            .min(run.old_offsets.end().saturating_add(1));
+        let log = self.target.log(self.index);
+
+        let overlapping = self.handled_runs.iter().filter(|other| other.overlaps(run));
+        Twins {
+            active: Finder::in_active_log(&log, start..end, self.sent_before.clone()),
+            rescued: overlapping.map(Finder::in_run).collect(),
+        }
+    }
+
+    /// The fate of a record that the active log does not have at its old offset.
+    async fn fate_of_missing(
+        &mut self,
+        original: &Record,
+        twins: &mut Twins,
+    ) -> Result<Fate, ReplayError> {
+        for finder in &mut twins.rescued {
+            if finder.has(original).await? {
+                return Ok(Fate::RescuedTwice);
+            }
+        }
+
+        if let (Some(watch), Some(key)) = (&mut self.watch, &original.key)
+            && watch.keys.prevails(key)
+        {
+            return Ok(Fate::Superseded);
+        }
+        Ok(Fate::Send)
+    }
+
+    async fn carry_out(
+        &mut self,
+        fate: Fate,
+        position: i64,
+        original: Record,
+    ) -> Result<(), ReplayError> {
+        match fate {
+            Fate::AlreadyThere => self.outcome.already_there += 1,
+            Fate::RescuedTwice => self.outcome.rescued_twice += 1,
+            Fate::Superseded => self.outcome.superseded += 1,
+            Fate::Send => {
+                self.outcome.not_compared += u64::from(original.offset < self.active.start);
+                match &mut self.sender {
+                    Some(sender) => sender.push(position, original).await?,
+                    None => self.outcome.sent += 1,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, position: i64) -> Result<(), ReplayError> {
+        let Some(sender) = &mut self.sender else {
+            return Ok(());
+        };
+        sender.flush(position).await?;
+        self.count_committed();
+
+        // The keys that clients have written meanwhile are safe from the next transaction.
+        self.follow_active_log().await
+    }
+
+    fn count_committed(&mut self) {
+        let Some(sender) = &mut self.sender else {
+            return;
+        };
+        let committed = sender.take_committed();
+        self.outcome.sent += committed.records;
+        if let Some(watch) = &mut self.watch {
+            let writer = Writer::Replay(sender.producer_id());
+            watch.replayed.add(writer, &committed.offsets);
+        }
+    }
+
+    async fn follow_active_log(&mut self) -> Result<(), ReplayError> {
+        let Some(watch) = &mut self.watch else {
+            return Ok(());
+        };
+        let bounds = self.target.bounds(self.index).await?;
+        watch.read_to(self.target, self.index, bounds.stable).await
+    }
+
+    /// Reads the active log to its end, and reports its keys.
+    async fn check_keys(&mut self) -> Result<(), ReplayError> {
+        let Some(watch) = &mut self.watch else {
+            return Ok(());
+        };
+        if self.sender.is_some() {
+            let bounds = self.target.bounds(self.index).await?;
+            watch.read_to(self.target, self.index, bounds.end).await?;
+        }
+
+        self.outcome.kept_keys += watch.keys.kept();
+        let raced = watch.keys.raced().map(|(key, offset)| RacedKey {
+            key: describe_part(Some(&Bytes::copy_from_slice(key))),
+            partition: self.index,
+            offset,
+        });
+        self.outcome.raced_keys.extend(raced);
+        Ok(())
+    }
+}

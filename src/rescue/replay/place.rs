@@ -1,0 +1,150 @@
+//! A topic at one of the two clusters of a replay, with the ends of its logs. Must not read
+//! records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::log::Log;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::error::ReplayError;
+
+/// The longest wait for a leader, and for the end of a transaction in front of the records to read.
+/// It is longer than the transaction of a killed replay lives.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The pause between two questions for a leader.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
+
+/// A cluster with its name for operators.
+#[derive(Clone, Debug)]
+pub struct Site {
+    pub name: Arc<str>,
+    pub cluster: Cluster,
+}
+
+impl Site {
+    /// A topic of a listing of this cluster.
+    pub fn listed(&self, listing: &Metadata, topic: &str) -> Option<Place> {
+        let (name, described) = listing.topics.get_key_value(topic)?;
+        let partitions = i32::try_from(described.partitions.len()).ok()?;
+        (partitions > 0).then(|| Place {
+            site: self.clone(),
+            topic: Arc::clone(name),
+            topic_id: described.topic_id,
+            partitions,
+        })
+    }
+
+    /// `None` only if the cluster says that it has no such topic. A listing would also leave out a
+    /// topic that we may not describe.
+    pub(super) async fn describe(&self, topic: &str) -> Result<Option<Place>, ReplayError> {
+        let names = Topics::Named(vec![topic.into()]);
+        let metadata = self.cluster.refresh(names).await?;
+        if let Some(place) = self.listed(&metadata, topic) {
+            return Ok(Some(place));
+        }
+
+        let described = metadata.topics.get(topic);
+        match described.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |topic| topic.error) {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
+            code => Err(self.hides(topic, code)),
+        }
+    }
+
+    pub(super) fn hides(&self, topic: &str, code: ErrorCode) -> ReplayError {
+        ReplayError::Hidden {
+            cluster: Arc::clone(&self.name),
+            topic: topic.into(),
+            code,
+        }
+    }
+}
+
+/// A topic at a cluster.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub site: Site,
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+    pub partitions: i32,
+}
+
+/// The offsets of one log. The ends are exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Bounds {
+    pub(super) start: i64,
+    /// The last stable offset.
+    pub(super) stable: i64,
+    /// The high watermark.
+    pub(super) end: i64,
+}
+
+impl Place {
+    pub(super) fn partition(&self, index: i32) -> TopicPartition {
+        TopicPartition::of(&self.topic, index)
+    }
+
+    pub(super) fn log(&self, index: i32) -> Log {
+        let cluster = &self.site.cluster;
+        Log::new(cluster, &self.partition(index), self.topic_id)
+            .with_timeout(cluster.options().request_timeout)
+            .with_patience(PATIENCE)
+    }
+
+    /// The sum of the high watermarks: for a rescue topic, the number of records that it has got.
+    pub async fn sum_of_ends(&self) -> Result<i64, ReplayError> {
+        let bounds = self.all_bounds().await?;
+        Ok(bounds.iter().map(|bounds| bounds.end).sum())
+    }
+
+    /// The bounds of all partitions, in their order.
+    pub(super) async fn all_bounds(&self) -> Result<Vec<Bounds>, ReplayError> {
+        let partitions: Vec<_> = (0..self.partitions)
+            .map(|index| self.partition(index))
+            .collect();
+        self.bounds_of(&partitions).await
+    }
+
+    pub(super) async fn bounds(&self, index: i32) -> Result<Bounds, ReplayError> {
+        let mut bounds = self.bounds_of(&[self.partition(index)]).await?;
+        let unknown = || {
+            self.site
+                .hides(&self.topic, ErrorCode::UNKNOWN_SERVER_ERROR)
+        };
+        bounds.pop().ok_or_else(unknown)
+    }
+
+    /// Waits for leaders.
+    async fn bounds_of(&self, partitions: &[TopicPartition]) -> Result<Vec<Bounds>, ReplayError> {
+        let cluster = &self.site.cluster;
+        let timeout = cluster.options().request_timeout;
+        // In this order, `stable < end` proves an open transaction or a write.
+        let kinds = [LogStart, LastStable, HighWatermark];
+        let log_ends = LogEnds::new(cluster, Lane::Compare, timeout, kinds);
+
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let responses = log_ends.of_all(partitions).await.into_iter();
+            let bounds = responses.map(|(partition, offsets)| match offsets {
+                Ok([start, stable, end]) => Ok(Bounds { start, stable, end }),
+                Err(source) => Err(ReplayError::Ends {
+                    partition,
+                    source: Box::new(source),
+                }),
+            });
+            let bounds: Result<Vec<_>, _> = bounds.collect();
+            if bounds.is_ok() || Instant::now() >= deadline {
+                return bounds;
+            }
+
+            sleep(PAUSE).await;
+            self.site.describe(&self.topic).await?;
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The progress and the result of the replay of one rescue topic. Must not print them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde::Serialize;
+use truemirror_domain::replay::doubts::Doubt;
+
+/// What a replay has done, or would do. An error leaves it at the point of the error.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Outcome {
+    /// The records that earlier calls have sent or left out.
+    pub done_before: i64,
+    /// The records that this call has committed.
+    pub sent: u64,
+    /// Left out: the active log has them at their old offsets.
+    pub already_there: u64,
+    /// Left out: a rescue has saved them twice.
+    pub rescued_twice: u64,
+    /// Left out: their keys have newer records.
+    pub superseded: u64,
+    /// The number of these keys.
+    pub kept_keys: usize,
+    /// The records to send whose old offsets lie in front of the active log.
+    pub not_compared: u64,
+    pub raced_keys: Vec<RacedKey>,
+    /// The risks of a compacted topic that the operator has accepted.
+    #[serde(skip)]
+    pub accepted_doubts: Vec<Doubt>,
+    /// The topic has `message.timestamp.type=LogAppendTime`.
+    #[serde(skip)]
+    pub gets_new_timestamps: bool,
+}
+
+/// A key whose newer record has a replayed record behind it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RacedKey {
+    pub key: String,
+    pub partition: i32,
+    /// The offset of the newer record.
+    pub offset: i64,
+}
+
+/// Counts the reads of rescued records. A replay reads each record twice: first to survey its
+/// partition, and then to send it.
+#[derive(Debug, Default)]
+pub struct Progress {
+    records: AtomicU64,
+    surveyed: AtomicU64,
+    handled: AtomicU64,
+}
+
+impl Progress {
+    pub fn records(&self) -> u64 {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    pub fn surveyed(&self) -> u64 {
+        self.surveyed.load(Ordering::Relaxed)
+    }
+
+    pub fn handled(&self) -> u64 {
+        self.handled.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn expect(&self, records: i64) {
+        let records = u64::try_from(records).unwrap_or(0);
+        self.records.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_surveyed(&self) {
+        self.surveyed.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_handled(&self) {
+        self.handled.fetch_add(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,196 @@
+//! Sends the records of one partition in transactions, each with its entry in the journal. Must not
+//! choose the records.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::types::{Codec, ProducerId};
+use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::transactional::{ProducerError, TransactionalProducer};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
+
+use super::error::ReplayError;
+use super::journal::{Entry, Step};
+use super::place::Place;
+use crate::batch::Batcher;
+
+/// A transaction ends after so many batches, or at this age. read_committed consumers of the
+/// partition wait while it is open.
+const BATCHES_OF_TRANSACTION: usize = 16;
+const TRANSACTION_AGE: Duration = Duration::from_secs(2);
+
+/// The codecs for a single record that is too large. Its producer may have compressed it.
+const FALLBACK_CODECS: [Codec; 2] = [Codec::Gzip, Codec::Zstd];
+
+/// The producer of a replay, with the topics of its transactions.
+pub(super) struct Session<'r> {
+    pub(super) producer: TransactionalProducer,
+    pub(super) journal: Place,
+    pub(super) target: &'r Place,
+    pub(super) rescue: &'r Place,
+}
+
+impl Session<'_> {
+    /// Commits the open transaction together with its entry.
+    pub(super) async fn commit(&mut self, step: Step) -> Result<(), ReplayError> {
+        let records = [Entry::new(self.target, self.rescue, step).record()];
+        let journal = self.journal.partition(0);
+        self.producer.send(&journal, &records, Codec::None).await?;
+        Ok(self.producer.commit().await?)
+    }
+}
+
+/// The committed transactions of a [`Sender`].
+#[derive(Debug, Default)]
+pub(super) struct Committed {
+    pub(super) records: u64,
+    pub(super) offsets: Vec<Range<i64>>,
+}
+
+/// The open transaction.
+#[derive(Default)]
+struct Transaction {
+    begun_at: Option<Instant>,
+    batches: usize,
+    offsets: Vec<Range<i64>>,
+}
+
+pub(super) struct Sender<'s, 'r> {
+    session: &'s mut Session<'r>,
+    index: i32,
+    batcher: Batcher,
+    open: Transaction,
+    committed: Committed,
+}
+
+impl<'s, 'r> Sender<'s, 'r> {
+    pub(super) fn new(session: &'s mut Session<'r>, index: i32) -> Self {
+        Self {
+            session,
+            index,
+            batcher: Batcher::default(),
+            open: Transaction::default(),
+            committed: Committed::default(),
+        }
+    }
+
+    pub(super) const fn producer_id(&self) -> ProducerId {
+        self.session.producer.producer_id()
+    }
+
+    /// Returns the transactions since the last call.
+    pub(super) fn take_committed(&mut self) -> Committed {
+        std::mem::take(&mut self.committed)
+    }
+
+    /// Queues the record that the rescue partition has at `position`.
+    pub(super) async fn push(&mut self, position: i64, record: Record) -> Result<(), ReplayError> {
+        let record = Record {
+            offset: position,
+            ..record
+        };
+        match self.batcher.push(record) {
+            Some(batch) => self.send(&batch).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        let is_old = |begun_at: Instant| begun_at.elapsed() >= TRANSACTION_AGE;
+        self.open.batches >= BATCHES_OF_TRANSACTION || self.open.begun_at.is_some_and(is_old)
+    }
+
+    /// Sends the queued records, and records that the rescue partition is done below `position`.
+    pub(super) async fn flush(&mut self, position: i64) -> Result<(), ReplayError> {
+        if let Some(batch) = std::mem::take(&mut self.batcher).finish() {
+            self.send(&batch).await?;
+        }
+        self.commit(position).await
+    }
+
+    /// Lets read_committed consumers go on after an error. If this fails too, the coordinator
+    /// aborts the transaction at its time limit.
+    pub(super) async fn abort(&mut self) {
+        self.session.producer.abort().await.ok();
+    }
+
+    async fn commit(&mut self, position: i64) -> Result<(), ReplayError> {
+        let Transaction { offsets, .. } = std::mem::take(&mut self.open);
+        let step = Step::Sent {
+            partition: self.index,
+            position,
+            producer_id: self.producer_id().0,
+            offsets: offsets.clone(),
+        };
+        self.session.commit(step).await?;
+
+        for range in offsets {
+            self.committed.records += range.end.abs_diff(range.start);
+            self.committed.offsets.push(range);
+        }
+        Ok(())
+    }
+
+    /// The broker refuses a batch as a whole. So each refusal halves the batch, until it fits or is
+    /// a single record.
+    async fn send(&mut self, mut unsent: &[Record]) -> Result<(), ReplayError> {
+        let mut most_records = unsent.len();
+        while let Some((batch, rest)) = unsent.split_at_checked(most_records.min(unsent.len()))
+            && let Some(first) = batch.first()
+        {
+            match self.append(batch).await {
+                Ok(()) => unsent = rest,
+                Err(ProducerError::BatchRefused { .. }) if batch.len() > 1 => {
+                    most_records = batch.len() / 2;
+                }
+                Err(refusal @ ProducerError::BatchRefused { code, .. }) => {
+                    // The records in front of this one stay, and the next call begins with it.
+                    self.commit(first.offset).await?;
+                    return Err(ReplayError::RecordRefused {
+                        target: self.session.target.partition(self.index),
+                        position: first.offset,
+                        record: describe(first),
+                        code,
+                        refusal: refusal.to_string(),
+                    });
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn append(&mut self, batch: &[Record]) -> Result<(), ProducerError> {
+        self.open.begun_at.get_or_insert_with(Instant::now);
+        let partition = self.session.target.partition(self.index);
+        let producer = &mut self.session.producer;
+
+        let mut appended = producer.send(&partition, batch, Codec::None).await;
+        for codec in FALLBACK_CODECS {
+            if batch.len() == 1 && appended.as_ref().is_err_and(is_too_large) {
+                appended = producer.send(&partition, batch, codec).await;
+            }
+        }
+
+        let start = appended?;
+        let end = start.saturating_add(i64::try_from(batch.len()).unwrap_or(i64::MAX));
+        match self.open.offsets.last_mut() {
+            Some(last) if last.end == start => last.end = end,
+            _ => self.open.offsets.push(start..end),
+        }
+        self.open.batches += 1;
+        Ok(())
+    }
+}
+
+const fn is_too_large(error: &ProducerError) -> bool {
+    matches!(
+        error,
+        ProducerError::BatchRefused {
+            code: ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE,
+            ..
+        }
+    )
+}

@@ -1,0 +1,52 @@
+//! Reads the configs and rights of the topic that gets rescued records. Must not read records.
+
+use std::slice::from_ref;
+use std::time::Duration;
+
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::desired::tombstones_kept;
+use truemirror_kafka::admin::permissions::{DESCRIBE_CONFIGS, READ, WRITE, allowed, missing};
+use truemirror_kafka::admin::{describe_configs, effective};
+use truemirror_kafka::cluster::Lane;
+
+use super::error::ReplayError;
+use super::place::Place;
+
+/// The configs that change a replay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TargetConfigs {
+    /// `None` unless the topic is compacted.
+    pub(super) tombstones_kept: Option<Duration>,
+    pub(super) has_append_time: bool,
+}
+
+/// Fails if truemirror lacks a right on the topic.
+pub(super) async fn inspect(target: &Place) -> Result<TargetConfigs, ReplayError> {
+    let cluster = &target.site.cluster;
+    let connection = cluster.any(Lane::Control).await.map_err(undescribed)?;
+    let timeout = cluster.options().request_timeout;
+    let topics = from_ref(&target.topic);
+
+    let rights = allowed(&connection, topics, timeout).await;
+    if let Some(bits) = rights.map_err(undescribed)?.get(&target.topic) {
+        let operations = missing(*bits, &[WRITE, READ, DESCRIBE_CONFIGS]).join(", ");
+        if !operations.is_empty() {
+            return Err(ReplayError::Denied { operations });
+        }
+    }
+
+    let described = describe_configs(&connection, topics, timeout).await;
+    let Some((_, configs)) = described.map_err(undescribed)?.pop() else {
+        return Err(ReplayError::Undescribed("the response is empty".to_owned()));
+    };
+    let values = effective(&configs.map_err(undescribed)?);
+    let timestamp_type = values.get("message.timestamp.type");
+    Ok(TargetConfigs {
+        tombstones_kept: tombstones_kept(&values),
+        has_append_time: timestamp_type.is_some_and(|kind| &**kind == "LogAppendTime"),
+    })
+}
+
+fn undescribed(error: impl std::error::Error + 'static) -> ReplayError {
+    ReplayError::Undescribed(chain(&error).to_string())
+}

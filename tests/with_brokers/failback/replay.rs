@@ -1,0 +1,428 @@
+//! `truemirror replay`: each rescued record arrives once, as it was, and no newer value of a key is
+//! lost in silence. Must not read with the daemon's code.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::process::{Child, Command};
+
+use super::rescue::rescue_topics;
+use crate::security::acls::{self, ALLOW, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID};
+use crate::support::checker::read_all;
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{ConfigOf, KafkaCluster, unique};
+use crate::support::operate::{offline, operate, text, topic_command};
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, odd_records, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::security::{PASSWORD, secret_file};
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{arrives, end, end_of, produce, stop_and_time, wait_in};
+
+const PRODUCE: i16 = 0;
+const ADD_PARTITIONS_TO_TXN: i16 = 24;
+
+/// The records that a read_committed consumer sees in a partition: in their order, without offsets.
+async fn contents(cluster: &KafkaCluster, topic: &str, partition: i32) -> Vec<String> {
+    let lines = read_all(&cluster.direct_bootstrap(), topic, "read_committed").await;
+    let start = format!("{partition}: offset ");
+    let mut records: Vec<(i64, &str)> = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix(&start)?.split_once(", "))
+        .map(|(offset, content)| (offset.parse().unwrap(), content))
+        .collect();
+    records.sort();
+    records.iter().map(|(_, text)| (*text).to_owned()).collect()
+}
+
+/// The records of a rescue topic in the format of the released versions.
+fn rescued(records: &[TestRecord], first_offset: i64) -> Vec<TestRecord> {
+    let rescue = |(offset, record): (i64, &TestRecord)| {
+        let mut headers = record.headers.clone();
+        for (name, value) in [
+            ("truemirror.partition", 0),
+            ("truemirror.offset", offset),
+            ("truemirror.timestamp", record.timestamp.unwrap()),
+        ] {
+            headers.push((name.to_owned(), Some(value.to_string().into_bytes())));
+        }
+        TestRecord {
+            headers,
+            timestamp: None,
+            ..record.clone()
+        }
+    };
+    (first_offset..).zip(records).map(rescue).collect()
+}
+
+/// Gives each record the same time, as a fast producer does.
+fn timed(mut records: Vec<TestRecord>) -> Vec<TestRecord> {
+    let now_ms = truemirror_host::wall_clock_ms();
+    for record in &mut records {
+        record.timestamp = Some(now_ms);
+    }
+    records
+}
+
+fn start_replay(file: &Path, arguments: &[&str]) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    command.args(["replay", "--json", "--config"]).arg(file);
+    command.args(arguments).env_remove("RUST_LOG");
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.kill_on_drop(true).spawn().unwrap()
+}
+
+/// The rows of a replay that ends with this exit code.
+async fn rows_of(replay: Child, exit_code: i32) -> Vec<Value> {
+    let output = replay.wait_with_output().await.unwrap();
+    let printed = text(&output.stdout);
+    let errors = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(exit_code), "{printed}{errors}");
+    let document: Value = serde_json::from_str(&printed).expect(&errors);
+    document["rescue_topics"].as_array().unwrap().clone()
+}
+
+async fn replay(file: &Path, arguments: &[&str], exit_code: i32) -> Vec<Value> {
+    rows_of(start_replay(file, arguments), exit_code).await
+}
+
+#[track_caller]
+fn assert_fails_with(row: &Value, words: &str) {
+    assert_eq!(row["result"], "failed", "{row:#}");
+    assert!(row["reason"].as_str().unwrap().contains(words), "{row:#}");
+}
+
+async fn wait_for_growth(cluster: &KafkaCluster, topic: &str, offsets: i64) {
+    let wanted = end_of(cluster, topic).await + offsets;
+    poll_until("the replay sends records", async || {
+        let end = end_of(cluster, topic).await;
+        (end >= wanted).then_some(()).ok_or_else(|| end.to_string())
+    })
+    .await;
+}
+
+async fn set_config(cluster: &KafkaCluster, topic: &str, key: &str, value: &str) {
+    let of = ConfigOf::Topic(topic.to_owned());
+    cluster.alter_config(&of, &[(key, Some(value))]).await;
+}
+
+/// Leaves the states of a mirror that copies `topic`, so that its source is the active cluster.
+async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> Daemon {
+    let file = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
+    let mut daemon = Daemon::start(&file);
+    wait_mirrored(&mut daemon, topic, 0).await;
+    end(&mut daemon).await;
+    daemon
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
+    const READ: i8 = 3;
+    const WRITE: i8 = 4;
+    const CREATE: i8 = 5;
+    const DESCRIBE: i8 = 8;
+    const DESCRIBE_CONFIGS: i8 = 10;
+
+    let turn = acls::guarded_pair().await;
+    // Only the active cluster has a login.
+    let (active, standby) = (turn.destination, turn.source);
+    let allow = async |resource, operations: &[i8]| {
+        let rule = |operation: &i8| acls::rule(resource, "mirror", "*", *operation, ALLOW);
+        acls::create(active, &Vec::from_iter(operations.iter().map(rule))).await;
+    };
+    let topic = unique("replay");
+    let changelog = format!("{topic}-changelog");
+    let topics = [topic.as_str(), changelog.as_str()];
+    for name in topics {
+        active.create_topic(name, 2, 1, &[]).await;
+        produce(active, name, 0, &records(1, 10)).await;
+        allow((TOPIC, name, LITERAL), &[READ, DESCRIBE_CONFIGS]).await;
+    }
+    allow((GROUP, "*", LITERAL), &[DESCRIBE]).await;
+
+    let password = secret_file(active.directory(), PASSWORD);
+    let extra = format!(
+        "[mirror.policy]\non_divergence = \"recreate\"\n[mirror.source.security]\n\
+         protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\n\
+         password_file = {password:?}\n"
+    );
+    let file = config(&active.bootstrap(), &standby.bootstrap(), &topics, &extra);
+    let mut daemon = Daemon::start(&file);
+    let file = daemon.config_file();
+
+    // Both sides get records of their own, and the repair rescues those of the standby.
+    for name in topics {
+        wait_mirrored(&mut daemon, name, 0).await;
+        stop_and_time(&mut daemon, name, 2).await;
+        produce(active, name, 0, &records(2, 5)).await;
+        produce(standby, name, 0, &records(3, 20)).await;
+    }
+    produce(standby, &topic, 1, &odd_records(4)).await;
+    let lost = contents(standby, &topic, 0).await.split_off(10);
+    let expected = [
+        [contents(active, &topic, 0).await, lost].concat(),
+        contents(standby, &topic, 1).await,
+    ];
+    for name in topics {
+        topic_command(&mut daemon, "start", name).await;
+    }
+    for name in topics {
+        wait_in(&mut daemon, name, 0, "MIRRORING").await;
+    }
+
+    let status = text(&operate(&mut daemon, &["status"]).await.stdout);
+    let advice = format!("truemirror replay --mirror test --topics {topic};");
+    assert!(status.contains(&advice), "{status}");
+    assert_eq!(status.matches("truemirror replay").count(), 1, "{status}");
+    assert!(status.contains("do not send them again"), "{status}");
+
+    let (code, printed) = offline("replay", &file, &["--all"]).await;
+    assert_eq!(code, Some(2), "{printed}");
+    let (code, printed) = offline("replay", &file, &["--all", "--yes"]).await;
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("--grants --for replay"), "{printed}");
+
+    allow((TOPIC, &topic, LITERAL), &[WRITE]).await;
+    let journal = (TOPIC, "__truemirror_replays", LITERAL);
+    allow(journal, &[CREATE, WRITE, READ, DESCRIBE]).await;
+    allow((TRANSACTIONAL_ID, "truemirror-replay-", PREFIXED), &[WRITE]).await;
+    let preview = poll_until("the rights are in force", async || {
+        let (code, printed) = offline("replay", &file, &["--all", "--dry-run"]).await;
+        (code == Some(0)).then(|| printed.clone()).ok_or(printed)
+    })
+    .await;
+    assert!(preview.contains("would send 47 records"), "{preview}");
+    assert_eq!(end_of(active, &topic).await, 15);
+
+    let (code, printed) = offline("replay", &file, &["--all", "--yes"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    let rescue_topic = rescue_topics(standby, &topic).await.remove(0);
+    for words in [
+        "sent 47 records",
+        "internal records of Kafka Streams",
+        "read_committed",
+        "schema id",
+        &format!("--delete --topic {rescue_topic}"),
+    ] {
+        assert!(printed.contains(words), "{words} in {printed}");
+    }
+
+    let again = replay(&file, &["--topics", &topic, "--yes"], 0).await;
+    assert_eq!(again[0]["result"], "replayed", "{again:#?}");
+    for (index, expected) in (0..).zip(expected) {
+        assert_eq!(contents(active, &topic, index).await, expected);
+    }
+    assert_eq!(end_of(active, &changelog).await, 15);
+    arrives(active, standby, &[&topic]).await;
+
+    let status = text(&operate(&mut daemon, &["status"]).await.stdout);
+    assert!(!status.contains(&rescue_topic), "{status}");
+    assert!(
+        status.contains(&format!("{changelog}.diverged.")),
+        "{status}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_call() {
+    let turn = proxied_pair().await;
+    let (active, standby) = (turn.source, turn.destination);
+    let topic = unique("replay");
+    let limit = [("max.message.bytes", "600000")];
+    active.create_topic(&topic, 1, 1, &limit).await;
+
+    // Equal records must not pass for each other when a replayed one lands at an old offset.
+    let twin = TestRecord::new("twin", &"x".repeat(10_000));
+    let packable = TestRecord::new("packable", &"x".repeat(700_000));
+    let too_large = TestRecord {
+        value: Some((0..700_000).map(|_| rand::random()).collect()),
+        ..TestRecord::new("too large", "")
+    };
+    let all = timed([records(1, 30), vec![packable, too_large], vec![twin; 400]].concat());
+    produce(active, &topic, 0, &all[..10]).await;
+    let daemon = ended_mirror(active, standby, &topic).await;
+    let file = daemon.config_file();
+
+    // An interrupted repair has saved some records in two topics, and some twice in one.
+    let older = format!("{topic}.diverged.20260101T000000Z");
+    let newer = format!("{topic}.diverged.20260102T000000Z");
+    let model = unique("replay-model");
+    for name in [&older, &newer, &model] {
+        standby.create_topic(name, 1, 1, &[]).await;
+    }
+    produce(standby, &older, 0, &rescued(&all[5..20], 5)).await;
+    produce(standby, &newer, 0, &rescued(&all[15..25], 15)).await;
+    produce(standby, &newer, 0, &rescued(&all[22..], 22)).await;
+    produce(standby, &model, 0, &all).await;
+    let expected = contents(standby, &model, 0).await;
+
+    let all_topics = ["--all", "--yes"];
+    let rows = replay(&file, &all_topics, 1).await;
+    let counts = |row: &Value| json!([row["sent"], row["already_there"], row["rescued_twice"]]);
+    assert_eq!(counts(&rows[0]), json!([10, 5, 0]), "{rows:#?}");
+    assert_eq!(counts(&rows[1]), json!([11, 0, 8]), "{rows:#?}");
+    assert_fails_with(&rows[1], "raise max.message.bytes");
+    assert_eq!(contents(active, &topic, 0).await, expected[..31]);
+    set_config(active, &topic, "max.message.bytes", "1000000").await;
+
+    // A batch takes 0.7 s and has 51 records, so the kill comes in the second transaction.
+    let proxy = active.proxy();
+    let delay = Action::DelayRequest(Duration::from_millis(700));
+    proxy.add(Rule::on(PRODUCE, delay));
+    let mut killed = start_replay(&file, &all_topics);
+    wait_for_growth(active, &topic, 150).await;
+    killed.kill().await.unwrap();
+
+    let overtaken = start_replay(&file, &all_topics);
+    wait_for_growth(active, &topic, 60).await;
+    proxy.clear();
+    proxy.add(Rule::on(PRODUCE, Action::CutAnswer).once());
+    let last = start_replay(&file, &all_topics);
+    let (overtaken, rows) = tokio::join!(overtaken.wait_with_output(), rows_of(last, 0));
+    let overtaken = overtaken.unwrap();
+    let is_fenced = text(&overtaken.stdout).contains("unless another replay runs");
+    assert!(is_fenced || overtaken.status.success(), "{overtaken:?}");
+
+    assert_eq!(rows[1]["result"], "replayed", "{rows:#?}");
+    assert_eq!(contents(active, &topic, 0).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_keeps_its_newer_record_or_is_named() {
+    let turn = proxied_pair().await;
+    let (old, active) = (turn.source, turn.destination);
+    let topic = unique("replay");
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("min.compaction.lag.ms", "3600000"),
+    ];
+    old.create_topic(&topic, 1, 1, &compacted).await;
+    let keys = ["changed", "deleted", "lost", "raced"];
+    let values = |value: &str| keys.map(|key| TestRecord::new(key, value));
+    produce(old, &topic, 0, &values("common")).await;
+
+    let file = config(&old.bootstrap(), &active.bootstrap(), &[&topic], "");
+    let mut forth = Daemon::start(&file);
+    wait_mirrored(&mut forth, &topic, 0).await;
+    stop_and_time(&mut forth, &topic, 1).await;
+
+    // The first lost offsets are aborted, so the newer records lie in front of all rescued ones.
+    let options = ProducerOptions::default().transactional(&unique("replay"));
+    let producer = Producer::new(&old.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &values("aborted")).await;
+    producer.abort().await;
+    produce(old, &topic, 0, &[values("old"), values("last")].concat()).await;
+    let tombstone = TestRecord {
+        value: None,
+        ..TestRecord::new("deleted", "")
+    };
+    let newer = [TestRecord::new("changed", "new"), tombstone];
+    produce(active, &topic, 0, &newer).await;
+
+    let (_, reversed) = offline("reverse", &forth.config_file(), &[]).await;
+    let lines = reversed.lines().map(|line| match line {
+        _ if line.starts_with("bind = ") => "bind = \"127.0.0.1:0\"",
+        _ => line,
+    });
+    let mut back = Daemon::start(&Vec::from_iter(lines).join("\n"));
+    wait_mirrored(&mut back, &topic, 0).await;
+    let file = back.config_file();
+
+    // An open transaction is a producer that writes.
+    let producer = Producer::new(&active.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &values("undecided")).await;
+    set_config(active, &topic, "delete.retention.ms", "1").await;
+    let rows = replay(&file, &["--all", "--yes"], 1).await;
+    assert_fails_with(&rows[0], "producers write to it");
+    assert_fails_with(&rows[0], "tombstones may have expired");
+    producer.abort().await;
+    set_config(active, &topic, "delete.retention.ms", "86400000").await;
+
+    // The replay must know its own records also if the broker gives them new timestamps.
+    set_config(active, &topic, "message.timestamp.type", "LogAppendTime").await;
+
+    // A client writes after the replay has looked at the keys, and before its batch arrives.
+    let racer = Producer::new(&active.direct_bootstrap(), &ProducerOptions::default()).await;
+    let delay = Action::DelayRequest(Duration::from_secs(4));
+    let replay = start_replay(&file, &["--all", "--yes"]);
+    let rule = Rule::on(ADD_PARTITIONS_TO_TXN, delay).once();
+    active.proxy().add_and_meet(rule).await;
+    let raced = [TestRecord::new("raced", "new")];
+    let offset = racer.produce(&topic, 0, &raced).await[0];
+
+    let row = rows_of(replay, 4).await.remove(0);
+    let counts = json!([row["sent"], row["superseded"], row["kept_keys"]]);
+    assert_eq!(counts, json!([4, 4, 2]), "{row:#}");
+    let named = json!([{"key": "\"raced\"", "partition": 0, "offset": offset}]);
+    assert_eq!(row["raced_keys"], named);
+
+    let log = contents(active, &topic, 0).await;
+    for (key, value) in [
+        ("changed", "\"new\""),
+        ("deleted", "null"),
+        ("lost", "\"last\""),
+    ] {
+        let last = log.iter().rfind(|record| record.contains(key)).unwrap();
+        assert!(last.contains(&format!("value {value}")), "{log:#?}");
+    }
+}
+
+/// For `tests/run full`: the test writes 2 GB.
+mod long {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::support::pairs::plain_pair;
+
+    /// The peak of the resident memory of a running process, in KiB.
+    fn peak_memory(pid: u32) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:"))?;
+        line.split_whitespace().next()?.parse().ok()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_memory_of_a_replay_does_not_grow_with_its_records() {
+        let turn = plain_pair().await;
+        let (active, standby) = (turn.source, turn.destination);
+        let ten_megabytes = timed(vec![TestRecord::new("key", &"x".repeat(10_000)); 1_000]);
+
+        let mut peaks = Vec::new();
+        for megabytes in [100, 1_000] {
+            let topic = unique("replay-memory");
+            let rescue_topic = format!("{topic}.diverged.20260101T000000Z");
+            active.create_topic(&topic, 1, 1, &[]).await;
+            produce(active, &topic, 0, &records(1, 1)).await;
+            let daemon = ended_mirror(active, standby, &topic).await;
+            standby.create_topic(&rescue_topic, 1, 1, &[]).await;
+            let options = ProducerOptions::default();
+            let producer = Producer::new(&standby.direct_bootstrap(), &options).await;
+            for part in 0..megabytes / 10 {
+                let records = rescued(&ten_megabytes, 1 + part * 1_000);
+                producer.produce(&rescue_topic, 0, &records).await;
+            }
+
+            let begun_at = Instant::now();
+            let replay = start_replay(&daemon.config_file(), &["--all", "--yes"]);
+            let mut peak = 0;
+            while let Some(so_far) = peak_memory(replay.id().unwrap()) {
+                peak = so_far;
+                sleep(Duration::from_millis(20)).await;
+            }
+            assert_eq!(rows_of(replay, 0).await[0]["sent"], megabytes * 100);
+            eprintln!("{megabytes} MB: {peak} KiB, {:?}", begun_at.elapsed());
+            peaks.push(peak);
+
+            active.delete_topic(&topic).await;
+            standby.delete_topic(&rescue_topic).await;
+        }
+        assert!(peaks[1] * 10 <= peaks[0] * 12, "{peaks:?}");
+    }
+}
