@@ -227,7 +227,10 @@ impl Forecast {
         // Without a listing, a row lacks the partitions that no process has begun to copy.
         let is_listed = forecast.is_some_and(|forecast| !forecast.partitions.is_empty());
         for row in &mut rows {
-            if !is_listed && verdict.incomplete.contains(&*row.topic.topic_name) {
+            let name = &*row.topic.topic_name;
+            // While a topic is being started, a row can also leave out partitions as STOPPED.
+            let lacks_partitions = !is_listed || row.partitions < row.topic.partitions.len();
+            if lacks_partitions && verdict.incomplete.contains(name) {
                 row.loss = Loss::unknown(Unknown::NotCopied);
             }
         }
@@ -617,6 +620,31 @@ mod tests {
             ],
             ..DescribedMirror::default()
         }
+    }
+
+    #[test]
+    fn a_new_partition_of_a_topic_that_is_being_started_does_not_stand_for_the_topic() {
+        use PartitionState::{Stopped, Unknown};
+        let orders = topic("orders", vec![partition(0, Stopped), partition(1, Unknown)]);
+        let forecast = Forecast {
+            mirror: DescribedMirror {
+                topics: vec![orders],
+                ..DescribedMirror::default()
+            },
+            forecast: Some(MirrorForecast {
+                partitions: vec![loss("orders", 1, 0, 0)],
+                ..MirrorForecast::default()
+            }),
+            refresh_interval: None,
+            observations: Observations::new(),
+        };
+        let verdict = StopVerdict {
+            incomplete: ["orders".to_owned()].into(),
+            ..StopVerdict::default()
+        };
+
+        let losses = forecast.losses(&Selection::of_or_all(&[]), &verdict);
+        assert_eq!(losses.total().records().most, None);
     }
 
     fn observations() -> Observations {

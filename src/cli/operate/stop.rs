@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::source_liveness::RECORDS;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_terminal::output::to_json;
 use truemirror_wire::error_code::ErrorCode;
@@ -142,6 +143,11 @@ async fn stop_and_report(
             LEFT_BEHIND.to_owned()
         };
         eprint(&text)?;
+    } else if flags.wait && !(flags.yes && stopping.was_source_silent) {
+        // Commits can have passed a copy since the first verdict, unless the source was gone by then.
+        let mut losses = command.request_verdict(Haste::Urgent).await.losses;
+        losses.retain(|loss| loss.is(Code::CommitsAhead));
+        eprint(&findings::warnings(&losses))?;
     }
     Ok(if stopping.all_accepted {
         exit_code
