@@ -22,6 +22,8 @@ const TARGETS: &[(&str, &str)] = &[
     ("truemirror_sync::access", "truemirror::sync"),
     ("truemirror_sync::configs::bulk_fill", "truemirror::sync::fill_configs"),
     ("truemirror_sync::groups::configs", "truemirror::sync::group_configs"),
+    ("truemirror_sync::groups::round", "truemirror::sync::groups"),
+    ("truemirror_sync::groups::stop_round", "truemirror::sync::groups"),
     ("truemirror_cli::logging", "truemirror"),
     ("truemirror_cli::program", "truemirror"),
     ("truemirror_", "truemirror::"),

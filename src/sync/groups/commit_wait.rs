@@ -11,16 +11,15 @@ use truemirror_config::Groups;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::source_liveness::RECORDS;
 use truemirror_domain::groups::marks::Marks;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::offsets::Logs;
 
 use super::busy::{BusyGroups, busy_interval};
 use super::copy_ends::{CopyState, CopyStates, copy_states, read_copy_ends, read_marks};
-use super::inherited::is_given_back;
 use super::invalid_commits::commit_of;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup};
 use super::passed_topics::PassedTopics;
+use super::running_stop::RunningStop;
 use super::scope::Scope;
 use super::stats::RoundStats;
 use super::waiting::{ReadCommit, WaitingCommits, is_ahead};
@@ -57,13 +56,7 @@ pub(super) struct CommitWait {
     passed_topics: PassedTopics,
     /// The states at the last look at the marks.
     states: CopyStates,
-    /// The topics of finished stops. Their records at the source are no output any more. The topics
-    /// of a running stop stay out of this set, because their last rounds come one after the other.
-    given_back: BTreeSet<Arc<str>>,
-    /// False until this process has seen that no stop runs.
-    are_stops_over: bool,
-    /// When the first last round of the running stop began.
-    stop_began_at: Option<Instant>,
+    stop: RunningStop,
 }
 
 impl CommitWait {
@@ -75,9 +68,7 @@ impl CommitWait {
             marks: Marks::default(),
             passed_topics: PassedTopics::default(),
             states: CopyStates::new(),
-            given_back: BTreeSet::new(),
-            are_stops_over: false,
-            stop_began_at: None,
+            stop: RunningStop::default(),
         }
     }
 
@@ -126,27 +117,7 @@ impl CommitWait {
 
     /// Notices the end of a stop between two rounds.
     pub(super) fn follow_running_stop(&mut self, context: &MirrorContext) {
-        if !self.are_stops_over && context.states.model().is_loaded() {
-            self.follow_stops(context);
-        }
-    }
-
-    fn follow_stops(&mut self, context: &MirrorContext) {
-        let stopped = context
-            .states
-            .model()
-            .pick_topics(&context.mirror, |topic| {
-                (topic.desired == DesiredState::Stopped).then(|| is_given_back(topic))
-            });
-
-        self.are_stops_over = stopped.values().all(|is_given_back| *is_given_back);
-        if self.are_stops_over {
-            self.given_back = stopped.into_keys().collect();
-            self.stop_began_at = None;
-        } else {
-            self.given_back
-                .retain(|topic| stopped.get(topic) == Some(&true));
-        }
+        self.stop.notice_end(context);
     }
 
     /// Takes the `pending` commits that a round has read, and finds out which commits may be
@@ -161,8 +132,10 @@ impl CommitWait {
         stats: &mut RoundStats,
     ) {
         let read_at = Instant::now();
-        self.follow_stops(context);
-        let adopted = self.passed_topics.adopt(context, &self.given_back);
+        self.stop.follow(context);
+        let adopted = self
+            .passed_topics
+            .adopt(context, self.stop.earlier_topics());
         let news = self.queue_commits(scope, pending, at_destination, read_at);
         if self.commits.is_empty() && self.marks.is_empty() && adopted.is_empty() {
             return;
@@ -170,7 +143,7 @@ impl CommitWait {
 
         // A request can cancel the round at each await. So the new commits get their marks before
         // the first one, or they would count as free of marks.
-        self.states = copy_states(context, &self.given_back);
+        self.states = copy_states(context, self.stop.earlier_topics());
         for name in self.states.keys() {
             if adopted.contains(&name.topic) {
                 self.marks.expect_passed(name, read_at);
@@ -242,8 +215,9 @@ impl CommitWait {
         let marks_read_at = Instant::now();
         let mut pause = FIRST_PAUSE;
         loop {
-            let Self { states, marks, .. } = self;
-            let has_ends = read_copy_ends(context, &self.given_back, states, marks).await;
+            let left_out = self.stop.earlier_topics();
+            let has_ends =
+                read_copy_ends(context, left_out, &mut self.states, &mut self.marks).await;
 
             let waited = marks_read_at.elapsed() + pause;
             if !has_marks || !has_ends || waited > self.short_wait(scope, read_at) {
@@ -355,10 +329,9 @@ impl CommitWait {
     /// True if another last round is worth its time, because commits wait for a partition that
     /// still copies its last records. All last rounds of a stop share one time limit.
     pub(super) fn awaits_stopping_partition(&mut self) -> bool {
-        let began_at = *self.stop_began_at.get_or_insert_with(Instant::now);
+        let waited = self.stop.waited();
         let is_stopping = |name| matches!(self.states.get(name), Some(CopyState::Stopping { .. }));
 
-        began_at.elapsed() < self.limit.min(RECORDS)
-            && self.marks.holders().any(|(name, _)| is_stopping(name))
+        waited < self.limit.min(RECORDS) && self.marks.holders().any(|(name, _)| is_stopping(name))
     }
 }

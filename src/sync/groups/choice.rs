@@ -1,0 +1,186 @@
+//! Chooses the commits of a round from the source's offsets that differ. Must not commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::failover::forecast::repeated;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
+
+use super::commit_wait::CommitWait;
+use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
+use super::same_logs::{Mismatch, SameLogs};
+use super::scope::Scope;
+use super::stats::RoundStats;
+use super::{invalid_commits, read};
+use crate::jobs::context::MirrorContext;
+
+/// The number of offsets that a group would read again if the source died now.
+fn repeats(source: &Offsets, at_destination: &Offsets, logs: &Logs) -> i64 {
+    let counts = source.iter().filter_map(|(name, committed)| {
+        let at_destination = at_destination.get(name)?;
+        let log = logs.get(name)?;
+        Some(repeated(
+            committed.offset,
+            at_destination.offset,
+            *log.end(),
+        ))
+    });
+    counts.fold(0, i64::saturating_add)
+}
+
+/// Ends each log at the offset at which its partition was stopped. Returns the offsets behind it:
+/// the clients of a stopped topic can have written and read records there already.
+fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut Logs) -> Logs {
+    let mut of_clients = Logs::new();
+    for (name, log) in logs {
+        if let Some(stop) = scope.stop_offset(context, name)
+            && stop < *log.end()
+        {
+            of_clients.insert(name.clone(), stop.saturating_add(1)..=*log.end());
+            *log = *log.start()..=stop.max(*log.start());
+        }
+    }
+    of_clients
+}
+
+/// The facts that one round chooses by.
+pub(super) struct Choice<'r> {
+    pub(super) context: &'r MirrorContext,
+    pub(super) scope: &'r Scope,
+    pub(super) at_destination: &'r BTreeMap<Arc<str>, DestinationGroup>,
+    pub(super) ours: &'r OurOffsets,
+    pub(super) same_logs: &'r mut SameLogs,
+    pub(super) commit_wait: &'r mut CommitWait,
+}
+
+impl Choice<'_> {
+    /// Decides which of the source's `pending` offsets are committed, and cuts them to the logs.
+    pub(super) async fn commits(
+        mut self,
+        pending: OffsetsByGroup,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        self.commit_wait
+            .update(
+                self.context,
+                self.scope,
+                &pending,
+                self.at_destination,
+                stats,
+            )
+            .await;
+
+        let mut commits = self.cut_to_logs(pending, stats).await;
+        self.leave_out_active(&mut commits, stats).await;
+        commits
+    }
+
+    /// The ranges of the destination's logs in which `pending` has offsets.
+    async fn read_logs(&self, pending: &OffsetsByGroup, stats: &mut RoundStats) -> Logs {
+        let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
+        let limit = self.context.request_timeout;
+        let (logs, silent) =
+            logs(&self.context.destination, names.into_iter().cloned(), limit).await;
+
+        for (leader, error) in silent {
+            let what = format!("ends of logs at destination broker {}", leader.0);
+            stats.unreached(&what, &error);
+        }
+        for offsets in pending.values() {
+            if let Some(name) = offsets.keys().find(|name| !logs.contains_key(*name)) {
+                stats.deferred = Some(format!("the destination gives no end of {name}"));
+            }
+        }
+        logs
+    }
+
+    async fn cut_to_logs(
+        &mut self,
+        pending: OffsetsByGroup,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        let at_destination = self.at_destination;
+        let mut logs = self.read_logs(&pending, stats).await;
+        let of_clients = split_off_client_offsets(self.context, self.scope, &mut logs);
+
+        let mut commits = OffsetsByGroup::new();
+        let mut changed = Logs::new();
+        let destination_offset = |group: &str, name: &TopicPartition| {
+            Some(at_destination.get(group)?.offsets.get(name)?.offset)
+        };
+        for (group, mut offsets) in pending {
+            let Some(at_destination) = at_destination.get(&group) else {
+                continue;
+            };
+
+            // A group that has read records of the destination's own clients keeps its offset.
+            offsets.retain(|name, _| {
+                let position = of_clients.get(name).zip(destination_offset(&group, name));
+                position.is_none_or(|(of_clients, offset)| !of_clients.contains(&offset))
+            });
+
+            let current = &at_destination.offsets;
+            let repeats = repeats(&offsets, current, &logs);
+            stats.repeats = stats.repeats.saturating_add(repeats);
+
+            self.commit_wait
+                .hold_back(&group, &mut offsets, current, &logs, stats);
+            let (chosen, ahead) = self.ours.to_commit(&group, &offsets, current, &logs);
+            stats.ahead += ahead;
+
+            for (name, commit) in &chosen {
+                if destination_offset(&group, name) != Some(commit.offset) {
+                    changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
+                }
+            }
+            commits.insert(group, chosen);
+        }
+
+        // An offset of the source means the same record in the copy only if both logs end alike.
+        let mismatches = self.same_logs.mismatches(self.context, changed).await;
+        commits.retain(|group, offsets| {
+            offsets.retain(|name, commit| match mismatches.get(name) {
+                None => true,
+                // The group keeps its commit. A group without one gets the start of the log,
+                // because it would otherwise go to the end and skip records.
+                Some(Mismatch::Differs) => {
+                    let log_start = logs.get(name).map_or(0, |log| *log.start());
+                    *commit = invalid_commits::commit_of(log_start);
+                    destination_offset(group, name).is_none()
+                }
+                // A lower offset only repeats records. A higher one could skip some, so it waits.
+                Some(Mismatch::Unknown) => {
+                    let rises =
+                        destination_offset(group, name).is_some_and(|at| at < commit.offset);
+                    if rises {
+                        let message = format!(
+                            "{name}: the last record of the copy cannot be read at both clusters"
+                        );
+                        stats.note_retriable(message);
+                    }
+                    !rises
+                }
+            });
+            !offsets.is_empty()
+        });
+        commits
+    }
+
+    /// Drops the commits of groups with members at the destination, so that they cause no records.
+    /// If a broker does not list its groups, the commits stay, and the broker refuses them.
+    async fn leave_out_active(&self, commits: &mut OffsetsByGroup, stats: &mut RoundStats) {
+        let at_destination = self.at_destination;
+        let brokers = commits.keys().filter_map(|group| at_destination.get(group));
+        let brokers: BTreeSet<BrokerId> = brokers
+            .map(|at_destination| at_destination.coordinator)
+            .collect();
+        let listed = read::list_destination(self.context, brokers.into_iter()).await;
+
+        for (group, has_members) in listed.into_iter().flatten().flatten() {
+            if has_members && let Some(offsets) = commits.remove(&group) {
+                stats.has_members(&group, &offsets, at_destination.get(&group));
+            }
+        }
+    }
+}

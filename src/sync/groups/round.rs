@@ -1,0 +1,544 @@
+//! One round of the copy of commits: reads both clusters, has the commits chosen, and writes them
+//! behind their records. Must not repeat a round that has failed.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+use tracing::{debug, info};
+use truemirror_config::Groups;
+use truemirror_coordinator::{Unavailable, Upstream};
+use truemirror_domain::state_topic::group_records::{
+    GroupKey, OffsetsByPartition, all_commits, commits_key,
+};
+use truemirror_domain::status::JobName;
+use truemirror_kafka::cluster::tools::in_prose;
+
+use super::carry::Carrier;
+use super::choice::Choice;
+use super::commit::commit;
+use super::commit_wait::CommitWait;
+use super::deleted::SeenCommits;
+use super::idle::IdleGroups;
+use super::inherited;
+use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
+use super::read::{self, read_all};
+use super::records::RoundRecords;
+use super::same_logs::SameLogs;
+use super::scope::Scope;
+use super::stats::RoundStats;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::source_topics::{topic_ids, unchanged};
+
+/// Time between two searches for records of groups that the destination has forgotten.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// The job that copies the committed offsets of one mirror.
+pub(super) struct OffsetCopy {
+    pub(super) context: MirrorContext,
+    settings: Groups,
+    pub(super) commit_wait: CommitWait,
+    ours: OurOffsets,
+    same_logs: SameLogs,
+    seen: SeenCommits,
+    idle: IdleGroups,
+    carrier: Carrier,
+    /// The topics with inherited commits, as this job saw them last.
+    inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
+    pub(super) started_at: Instant,
+    swept_at: Instant,
+    /// The source's share groups, as the last round found them.
+    pub(super) shares: BTreeSet<Arc<str>>,
+    logged_others: bool,
+}
+
+impl OffsetCopy {
+    pub(super) fn new(context: MirrorContext, upstream: Upstream, settings: Groups) -> Self {
+        Self {
+            context,
+            commit_wait: CommitWait::new(&settings),
+            settings,
+            ours: OurOffsets::new(),
+            same_logs: SameLogs::default(),
+            seen: SeenCommits::default(),
+            idle: IdleGroups::default(),
+            carrier: Carrier::new(upstream),
+            inherited: BTreeMap::new(),
+            started_at: Instant::now(),
+            swept_at: Instant::now(),
+            shares: BTreeSet::new(),
+            logged_others: false,
+        }
+    }
+
+    /// Waits until the next round is due, or until a topic has new inherited commits: its groups
+    /// must go back at once. The round for all groups is due at `all_at`. Returns the scope of the
+    /// round.
+    pub(super) async fn wait(&mut self, all_at: Instant) -> Scope {
+        let is_reachable = self.context.source_contact.view().reachable;
+        let (until, scope) = match self.commit_wait.next_round() {
+            Some((at, groups)) if at < all_at && is_reachable => (at, Scope::Busy(groups)),
+            _ => (all_at, Scope::All),
+        };
+
+        let MirrorContext { mirror, states, .. } = &self.context;
+        let mut changes = states.model().watch();
+        let mut loaded = states.watch_loaded();
+        loop {
+            self.commit_wait.follow_running_stop(&self.context);
+
+            let is_inherited = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
+            let mut records = states.model().group_records(mirror, is_inherited);
+            if !states.coordinates(mirror) {
+                records.clear();
+            }
+
+            let due = inherited::due(&self.context, &records);
+            let is_new = |(topic, ends)| self.inherited.get(topic) != Some(ends);
+            let has_new = due.iter().any(is_new);
+            self.inherited = due;
+            if has_new {
+                return Scope::All;
+            }
+
+            tokio::select! {
+                biased;
+                () = sleep_until(until) => return scope,
+                Ok(()) = changes.changed() => {}
+                Ok(()) = loaded.changed() => {}
+            }
+        }
+    }
+
+    /// Forgets the partitions whose last round has ended. A later copy into them is another one.
+    pub(super) fn forget_stopped(&mut self) {
+        let copies = Scope::All.copies(&self.context);
+        self.seen.retain(&copies);
+        self.same_logs.retain(|name| copies.contains_key(name));
+    }
+
+    /// Succeeds only if every commit has arrived.
+    pub(super) async fn switch_round(
+        &mut self,
+        topics: BTreeSet<Arc<str>>,
+    ) -> Result<(), RoundError> {
+        let scope = Scope::Switching(topics);
+        let mut stats = RoundStats::default();
+        if let Err(reason) = self.sync(&scope, &mut stats).await {
+            return Err(RoundError::Passing(reason.to_string()));
+        }
+
+        stats.outcome()?;
+        let deferred = stats.deferred.map(RoundError::Passing);
+        deferred.map_or(Ok(()), Err)
+    }
+
+    /// Returns the outcome, or `None` if there was nothing to do.
+    pub(super) async fn round(&mut self, scope: &Scope) -> Option<Result<(), RoundError>> {
+        if !self.context.states.coordinates(&self.context.mirror) {
+            self.ours = OurOffsets::new();
+            self.same_logs = SameLogs::default();
+            self.idle = IdleGroups::default();
+            self.commit_wait = CommitWait::new(&self.settings);
+            self.context.jobs.rest(JobName::Groups);
+            self.context.jobs.show_repeats(None);
+            self.context.jobs.show_commit_age(None);
+
+            // A coordinator also loads its state again after a lost response, and then goes on with
+            // a stop.
+            let reason = "this process does not coordinate the mirror now";
+            return Some(Err(RoundError::Passing(reason.to_owned())));
+        }
+
+        let begun = Instant::now();
+        let mut stats = RoundStats::default();
+        match self.sync(scope, &mut stats).await {
+            Ok(false) => return None,
+            Ok(true) => {}
+            Err(reason) => stats.without_response("records of groups in the state topic", &reason),
+        }
+
+        self.count_commits(&stats);
+        // The success of a few groups must not hide the error of another one.
+        if !matches!(scope, Scope::Busy(_)) {
+            self.report(&stats, begun);
+        }
+        Some(stats.outcome())
+    }
+
+    /// Returns false if there was nothing to do.
+    async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
+        self.commit_wait.begin_round();
+        let mut records = RoundRecords::read(&self.context).await?;
+        // This must precede the move of groups: the new record of a group can equal its record
+        // from before the truncation.
+        self.ours.forget_outdated(&records.all);
+        let asks_all_groups = !matches!(scope, Scope::Busy(_));
+        let took_over =
+            asks_all_groups && inherited::take_over(&self.context, &mut records, stats).await?;
+
+        let copies = scope.copies(&self.context);
+        let is_periodic = matches!(scope, Scope::All);
+        if is_periodic {
+            self.same_logs.retain(|name| copies.contains_key(name));
+            self.seen.retain(&copies);
+            self.sweep(&mut records).await?;
+        }
+
+        // The source's contact reports an unreachable source.
+        let is_reachable = self.context.source_contact.view().reachable;
+        // A model that is read only in part can lack partitions for which a commit must wait. A
+        // stop cannot wait for it.
+        let knows_copies = !is_periodic || self.context.states.model().is_loaded();
+        let has_copies = self.settings.sync && knows_copies && !copies.is_empty();
+        if !has_copies || !is_reachable {
+            if is_periodic && !has_copies {
+                self.context.jobs.show_commit_age(None);
+            }
+            if is_reachable {
+                self.follow_marks(scope, stats).await?;
+            }
+            stats.deferred =
+                Some("the source is unreachable, or no partition is MIRRORING".to_owned());
+            return Ok(took_over);
+        }
+
+        let mut at_source = self.read_source(scope, &copies, stats).await;
+        if asks_all_groups {
+            inherited::leave_to_copy(&mut records, &at_source).await?;
+            self.follow_deletions(&copies, &at_source, &records, stats)
+                .await;
+        }
+
+        if took_over {
+            self.idle = IdleGroups::default();
+        }
+        self.idle.leave_out_of(scope, &mut at_source);
+        self.copy_commits(scope, &copies, at_source, &mut records, stats)
+            .await?;
+
+        let carrying = self.carrier.carry(
+            &self.context,
+            scope,
+            &self.shares,
+            &mut self.commit_wait,
+            &mut records,
+            stats,
+        );
+        carrying.await?;
+
+        if is_periodic && stats.failed == 0 {
+            self.context.jobs.show_repeats(Some(stats.repeats));
+        }
+        self.commit_wait.end_round(scope, stats);
+        self.context.jobs.show_commit_age(self.commit_wait.age());
+        Ok(true)
+    }
+
+    /// A round without commits. The notes of earlier rounds go when their copies have caught up.
+    async fn follow_marks(
+        &mut self,
+        scope: &Scope,
+        stats: &mut RoundStats,
+    ) -> Result<(), Unavailable> {
+        let no_commits = OffsetsByGroup::new();
+        self.commit_wait
+            .update(&self.context, scope, &no_commits, &BTreeMap::new(), stats)
+            .await;
+        self.commit_wait.record(&self.context).await?;
+        self.commit_wait.end_round(scope, stats);
+        Ok(())
+    }
+
+    /// Compares the commits `at_source` with those at the destination, and writes the ones that need
+    /// not wait.
+    #[truemirror_host::boxed]
+    async fn copy_commits(
+        &mut self,
+        scope: &Scope,
+        copies: &Copies,
+        at_source: OffsetsByGroup,
+        records: &mut RoundRecords,
+        stats: &mut RoundStats,
+    ) -> Result<(), Unavailable> {
+        let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
+        let at_destination =
+            read::read_destination(&self.context, &groups, &self.shares, stats).await;
+        self.ours.load(&records.all, &at_source, &at_destination);
+        let mut pending = self.ours.differing(&at_source, &at_destination);
+        self.note_idle_groups(at_source, &pending, &at_destination);
+
+        if !pending.is_empty() {
+            self.retain_mirrored(&mut pending, stats).await;
+        }
+        let choice = Choice {
+            context: &self.context,
+            scope,
+            at_destination: &at_destination,
+            ours: &self.ours,
+            same_logs: &mut self.same_logs,
+            commit_wait: &mut self.commit_wait,
+        };
+        let mut commits = choice.commits(pending, stats).await;
+
+        self.commit_wait.record(&self.context).await?;
+        self.record_intentions(&commits, &at_destination, records)
+            .await?;
+        self.retain_in_scope(&mut commits, scope, copies);
+        commit(
+            &self.context,
+            commits,
+            &at_destination,
+            &self.shares,
+            &mut self.ours,
+            stats,
+        )
+        .await;
+        Ok(())
+    }
+
+    /// In a pair, removes the copies of commits that the source has lost. After a failed request
+    /// `at_source` is incomplete, and a missing commit proves nothing.
+    async fn follow_deletions(
+        &mut self,
+        copies: &Copies,
+        at_source: &OffsetsByGroup,
+        records: &RoundRecords,
+        stats: &mut RoundStats,
+    ) {
+        if stats.failed > 0 || self.context.states.pairing(&self.context.mirror).is_none() {
+            return;
+        }
+
+        let removal = self
+            .seen
+            .follow(&self.context, copies, at_source, &records.all);
+        if !Box::pin(removal).await {
+            stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
+        }
+    }
+
+    /// Remembers the groups whose commits are equal at both clusters, so later rounds skip them.
+    fn note_idle_groups(
+        &mut self,
+        at_source: OffsetsByGroup,
+        pending: &OffsetsByGroup,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
+    ) {
+        for (group, offsets) in at_source {
+            let is_equal = |at_destination: &DestinationGroup| {
+                offsets
+                    .iter()
+                    .all(|(name, committed)| at_destination.offsets.get(name) == Some(committed))
+            };
+            if !pending.contains_key(&group) && at_destination.get(&group).is_some_and(is_equal) {
+                self.idle.found_equal(&group, &offsets);
+            }
+        }
+    }
+
+    /// Writes to the state topic which offsets truemirror is about to commit.
+    async fn record_intentions(
+        &mut self,
+        commits: &OffsetsByGroup,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
+        records: &mut RoundRecords,
+    ) -> Result<(), Unavailable> {
+        let no_commits = Offsets::new();
+        let changes = at_destination.iter().flat_map(|(group, at_destination)| {
+            let commits = commits.get(group).unwrap_or(&no_commits);
+            self.ours.intend(group, &at_destination.offsets, commits)
+        });
+        records.write(changes.collect()).await
+    }
+
+    /// Drops the commits for topics that were stopped or paused during the round.
+    fn retain_in_scope(
+        &self,
+        commits: &mut OffsetsByGroup,
+        scope: &Scope,
+        copies_at_start: &Copies,
+    ) {
+        if commits.is_empty() {
+            return;
+        }
+
+        let copies = scope.copies(&self.context);
+        for offsets in commits.values_mut() {
+            offsets.retain(|name, _| copies.get(name) == copies_at_start.get(name));
+        }
+    }
+
+    /// Removes the records of stopped topics, and now and then the records of groups that the
+    /// destination has forgotten.
+    async fn sweep(&mut self, records: &mut RoundRecords) -> Result<(), Unavailable> {
+        let mut existing = None;
+        if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
+            self.swept_at = Instant::now();
+            let brokers = self.context.destination.leaders();
+            let listed =
+                read::list_destination(&self.context, brokers.brokers.keys().copied()).await;
+            existing = listed.into_iter().collect::<Result<Vec<_>, _>>().ok();
+        }
+
+        let is_gone = |group: &Arc<str>| {
+            let brokers = existing.as_ref();
+            brokers.is_some_and(|brokers| !brokers.iter().any(|groups| groups.contains_key(group)))
+        };
+
+        let given_back = self
+            .context
+            .states
+            .model()
+            .pick_topics(&self.context.mirror, |topic| {
+                inherited::is_given_back(topic).then_some(())
+            });
+
+        // A record with limits stays, because its group must still be moved back.
+        let outdated = all_commits(&records.all).filter(|(topic, group, own)| {
+            own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
+        });
+        let removals = outdated.map(|(topic, group, _)| (commits_key(topic, group), None));
+        records.write(removals.collect()).await
+    }
+
+    /// The offsets that the source's groups have committed for these partitions.
+    async fn read_source(
+        &mut self,
+        scope: &Scope,
+        copies: &Copies,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        let source = &self.context.source;
+        let limit = self.context.request_timeout;
+        let mut responses = if let Scope::Busy(groups) = scope {
+            let groups = Vec::from_iter(groups.iter().cloned());
+            read::read_named(source, &groups, &self.shares, limit, stats).await
+        } else {
+            let is_selected = |group: &str| self.settings.filter.matches(group);
+            let responses = read_all(source, is_selected, limit).await;
+            self.shares.clear();
+            responses
+        };
+        self.carrier.sort_out(&self.context, &mut responses).await;
+
+        let copied: HashSet<_> = copies.keys().collect();
+        let mut at_source = OffsetsByGroup::new();
+        for (broker, response) in responses {
+            let response = match response {
+                Ok(response) => response,
+                Err(error) => {
+                    stats.unreached(&format!("groups of source broker {}", broker.0), &error);
+                    continue;
+                }
+            };
+
+            stats.others += response.others;
+            stats.unstable += response.unstable;
+            self.shares.extend(response.shares);
+
+            for (group, offsets) in response.offsets {
+                let mut offsets = match offsets {
+                    Ok(offsets) => offsets,
+                    Err(code) => {
+                        let what = format!("group {} at the source", in_prose(&group));
+                        stats.of_group(&self.context.source, &group, &what, code);
+                        continue;
+                    }
+                };
+
+                // A group without finished commits may be about to commit in these topics.
+                let is_new = offsets.is_empty();
+                offsets.retain(|name, _| copied.contains(name));
+                let reads_copied_topics = !offsets.is_empty();
+
+                if (is_new || reads_copied_topics) && response.open.contains(&group) {
+                    let group = in_prose(&group);
+                    stats.deferred =
+                        Some(format!("group {group} has a commit in an open transaction"));
+                }
+                if reads_copied_topics {
+                    at_source.insert(group, offsets);
+                }
+            }
+        }
+
+        stats.groups = at_source.len();
+        at_source
+    }
+
+    /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its
+    /// name by now. Drops all offsets if a cluster does not respond.
+    async fn retain_mirrored(&self, pending: &mut OffsetsByGroup, stats: &mut RoundStats) {
+        let context = &self.context;
+        let records = context.states.model().topics(&context.mirror);
+        let mirrored = pending
+            .values()
+            .flat_map(BTreeMap::keys)
+            .map(|name| {
+                let ids = records.get(&name.topic).map(topic_ids);
+                (Arc::clone(&name.topic), ids.unwrap_or_default())
+            })
+            .collect();
+
+        let same = unchanged(context.clusters(), &mirrored).await;
+        let same = same.unwrap_or_else(|error| {
+            stats.without_response("topics of both clusters", &error);
+            BTreeSet::new()
+        });
+
+        pending.retain(|_, offsets| {
+            offsets.retain(|name, _| same.contains(&name.topic));
+            !offsets.is_empty()
+        });
+    }
+
+    fn count_commits(&self, stats: &RoundStats) {
+        let committed = &self.context.metrics.group_offsets_committed;
+        committed
+            .with_label_values(&[&*self.context.mirror])
+            .inc_by(stats.committed);
+    }
+
+    fn report(&mut self, stats: &RoundStats, begun: Instant) {
+        let mirror = &self.context.mirror;
+        debug!(
+            %mirror, groups = stats.groups, committed = stats.committed, active = stats.active,
+            ahead = stats.ahead, unstable = stats.unstable, failed = stats.failed,
+            took = ?begun.elapsed(), "group offsets synced"
+        );
+
+        if stats.others > 0 && !self.logged_others {
+            self.logged_others = true;
+            info!(
+                %mirror, groups = stats.others,
+                "truemirror does not copy the offsets of groups that are not consumer groups, \
+                 share groups or streams groups"
+            );
+        }
+
+        let metrics = &self.context.metrics;
+        let of_mirror: [&str; 1] = [mirror];
+        metrics
+            .groups
+            .with_label_values(&of_mirror)
+            .set(i64::try_from(stats.groups).unwrap_or(i64::MAX));
+        let skipped = [
+            ("active", stats.active),
+            ("unstable", stats.unstable),
+            ("ahead", stats.ahead),
+        ];
+        for (reason, count) in skipped {
+            metrics
+                .group_offsets_skipped
+                .with_label_values(&[mirror, reason])
+                .inc_by(count);
+        }
+
+        self.context
+            .jobs
+            .ended(JobName::Groups, begun, stats.outcome());
+    }
+}

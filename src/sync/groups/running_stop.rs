@@ -1,0 +1,61 @@
+//! Tells the topics of a running stop from those of earlier stops. Must not send a request.
+//!
+//! The topics of one stop have their last rounds one after the other. An output whose last round is
+//! over must still hold back the commits in an input whose last round comes later. But the source
+//! of a topic that was stopped long ago can have any records, and they are no output.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::state_topic::state::DesiredState;
+
+use super::inherited::is_given_back;
+use crate::jobs::context::MirrorContext;
+
+/// A new process counts all stopped topics as part of a running stop, until it has seen that none
+/// runs.
+#[derive(Debug, Default)]
+pub(super) struct RunningStop {
+    is_over: bool,
+    earlier_topics: BTreeSet<Arc<str>>,
+    first_round_at: Option<Instant>,
+}
+
+impl RunningStop {
+    /// The topics of the stops that have ended.
+    pub(super) fn earlier_topics(&self) -> &BTreeSet<Arc<str>> {
+        &self.earlier_topics
+    }
+
+    /// The time since the first call during this stop.
+    pub(super) fn waited(&mut self) -> Duration {
+        self.first_round_at
+            .get_or_insert_with(Instant::now)
+            .elapsed()
+    }
+
+    /// Like [`Self::follow`], but costs nothing while no stop runs.
+    pub(super) fn notice_end(&mut self, context: &MirrorContext) {
+        if !self.is_over && context.states.model().is_loaded() {
+            self.follow(context);
+        }
+    }
+
+    pub(super) fn follow(&mut self, context: &MirrorContext) {
+        let model = context.states.model();
+        let stopped = model.pick_topics(&context.mirror, |topic| {
+            (topic.desired == DesiredState::Stopped).then(|| is_given_back(topic))
+        });
+
+        self.is_over = stopped.values().all(|is_given_back| *is_given_back);
+        if self.is_over {
+            self.earlier_topics = stopped.into_keys().collect();
+            self.first_round_at = None;
+        } else {
+            self.earlier_topics
+                .retain(|topic| stopped.get(topic) == Some(&true));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The last round of stopped topics: copies their last commits if the source responds, and leaves no
+//! group outside of their logs. Must not wait for a dead source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
+use truemirror_kafka::cluster::Topics;
+
+use super::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, WHOLE_ROUND};
+use super::round::OffsetCopy;
+use super::scope::Scope;
+use super::{invalid_commits, source_wait};
+use crate::jobs::RoundError;
+
+/// Pause before a last round is repeated, because a coordinator moves or loads.
+const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
+
+/// Most tries of a last round in which a broker does not respond.
+const LAST_ROUND_TRIES: u32 = 4;
+
+impl OffsetCopy {
+    /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
+    /// True if all commits have arrived.
+    async fn copy_last_commits(&mut self, scope: &Scope) -> bool {
+        let mut unreached_rounds = 0_u32;
+        while unreached_rounds < LAST_ROUND_TRIES {
+            let has_failed = unreached_rounds > 0;
+            if self.is_source_silent(has_failed).await {
+                break;
+            }
+
+            match self.round(scope).await {
+                Some(Err(RoundError::Passing(_))) => {}
+                Some(Err(RoundError::Unreached(_))) => {
+                    unreached_rounds = unreached_rounds.saturating_add(1)
+                }
+                Some(Ok(())) | None => return self.context.source_contact.view().reachable,
+                Some(Err(RoundError::Failed(_) | RoundError::Said(_))) => return false,
+            }
+            sleep(LAST_ROUND_PAUSE).await;
+        }
+        false
+    }
+
+    /// Runs one last round for the topics of all `requests`, and responds to them.
+    pub(super) async fn serve_last_rounds(&mut self, mut requests: Vec<LastRoundRequest>) {
+        let topics: Vec<_> = requests
+            .iter()
+            .map(|(topic, _)| Arc::clone(topic))
+            .collect();
+        source_wait::until_answer(&self.context, &topics).await;
+        let scope = Scope::Stopped(topics.into_iter().collect());
+
+        // If no stop waits any more, the round must end: other clients may write to the topics,
+        // and may commit their own offsets.
+        let abandoned = join_all(requests.iter_mut().map(|(_, done)| done.closed()));
+        tokio::select! {
+            biased;
+            _ = abandoned => {}
+            outcome = timeout(WHOLE_ROUND, self.last_round(&scope)) => {
+                if outcome.is_err() {
+                    warn!(mirror = %self.context.mirror, limit = ?WHOLE_ROUND, "{UNCHECKED}");
+                }
+            }
+        }
+
+        self.forget_stopped();
+        for (_, done) in requests {
+            // The stop may have given up.
+            done.send(()).ok();
+        }
+    }
+
+    /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
+    /// outside of their logs.
+    async fn last_round(&mut self, scope: &Scope) {
+        let (is_copied, wait_reason) = loop {
+            let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
+            let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
+            if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
+            {
+                break (is_copied, wait_reason);
+            }
+        };
+
+        let copies = scope.copies(&self.context);
+        if is_copied && let Some(reason) = wait_reason {
+            warn!(
+                mirror = %self.context.mirror, reason,
+                "the stop leaves out the last commits of some groups, because the copies lack \
+                 records that were written before them. These groups read their input again"
+            );
+        }
+        if !is_copied && let Some(first) = copies.keys().next() {
+            warn!(
+                mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
+                "the stop cannot copy the last group offsets, so groups continue at the offsets of \
+                 an earlier round. A group that began to read a topic after that round has no \
+                 offset here: start it with auto.offset.reset=earliest"
+            );
+        }
+
+        loop {
+            let repair = invalid_commits::repair(&self.context, &copies, &self.shares, is_copied);
+            match Box::pin(repair).await {
+                Ok(()) => return,
+                Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
+                    self.context.destination.request_refresh();
+                    sleep(LAST_ROUND_PAUSE).await;
+                }
+                Err(RoundError::Failed(error) | RoundError::Said(error)) => {
+                    return warn!(mirror = %self.context.mirror, error, "{UNCHECKED}");
+                }
+            }
+        }
+    }
+
+    /// True if the source has not responded lately, and does not respond now. A failover must not
+    /// wait for it.
+    async fn is_source_silent(&self, has_failed: bool) -> bool {
+        let contact = &self.context.source_contact;
+        let last_contact = contact.view();
+        let limit = match last_contact.since_last_answer {
+            _ if has_failed || last_contact.error.is_some() => GROUPS_WAIT,
+            Some(since) if since < LAST_ROUND => return false,
+            Some(_) => GROUPS_WAIT,
+            // A process that has just started has no connection yet.
+            None => LAST_ROUND
+                .saturating_sub(self.started_at.elapsed())
+                .max(GROUPS_WAIT),
+        };
+
+        let probe = async || {
+            let no_topics = Topics::Named(Vec::new());
+            self.context.source.refresh(no_topics).await.is_ok()
+        };
+        // A single lost connection proves nothing.
+        let probe_twice = async { probe().await || probe().await };
+        let has_responded = timeout(limit, probe_twice).await == Ok(true);
+
+        if has_responded {
+            contact.answered();
+        }
+        !has_responded
+    }
+}
