@@ -344,6 +344,7 @@ impl Mirror {
         self.state_reader
             .read(&mut self.partitions, &self.cx, &mut self.effects);
         self.run_actions();
+        retention::trim_for_switch(&mut self.partitions, &self.cx, &mut self.effects);
     }
 
     fn advance_takeovers(&mut self) {

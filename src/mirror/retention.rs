@@ -153,6 +153,19 @@ pub(crate) fn trim(
     }
 }
 
+/// Sends the delayed trims as soon as a switch allows them, so that its stop need not wait for a
+/// tick.
+pub(crate) fn trim_for_switch(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
+    let switch = cx.parts.states.model().switch(&cx.name);
+    if switch.is_none_or(|switch| switch.step.is_over()) {
+        return;
+    }
+
+    let busy = partitions.iter().filter(|partition| !partition.is_idle());
+    let keys: Vec<_> = busy.map(Partition::key).collect();
+    trim(partitions, &keys, cx, effects);
+}
+
 async fn send_removals(
     cluster: Cluster,
     broker: BrokerId,

@@ -77,7 +77,7 @@ impl Partition {
             && !self.takeover.is_led()
     }
 
-    /// The highest start of the source that no group at the destination still needs to be below.
+    /// The highest start of the source whose delay is over.
     fn delayed_start(&mut self, cx: &Context) -> Option<i64> {
         let start = self.logs.source_start?;
         let delay = trim_delay(&self.name.topic, cx);
