@@ -16,8 +16,9 @@ use crate::exit;
 const WARNINGS: [&str; 3] = [
     "Each record arrives once only for consumers with isolation.level=read_committed. Others also \
      see the records of a transaction that a kill or an error has aborted.",
-    "Producers may have sent some of these records again after the failover. truemirror cannot \
-     recognise them, so they are there twice.",
+    "Producers may have sent some of these records again after the failover, and applications \
+     write lost output again when they process its input. truemirror cannot recognise these \
+     records, so they are there twice.",
     "If the records have schema ids, an id from shortly before the failover can mean another \
      schema now.",
 ];
