@@ -9,7 +9,7 @@ use truemirror_domain::groups::shares::{ShareProgress, ShareReading};
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::cluster::{Cluster, Lane};
+use crate::cluster::{Cluster, Lane, Leaders};
 use crate::consumer_groups::share_offsets::{ShareStates, describe_shares};
 use crate::network::connection::{Connection, RequestError};
 use crate::offsets::OffsetKind;
@@ -48,7 +48,7 @@ pub async fn read_share_progress(
         let Some(before) = before.get(&group) else {
             continue;
         };
-        let readings = readings(before, &high_watermarks, after);
+        let readings = readings(before, &high_watermarks, after, &cluster.leaders());
         if readings.is_err() {
             cluster.request_refresh();
         }
@@ -63,15 +63,18 @@ fn readings(
     before: &ShareStates,
     high_watermarks: &HighWatermarks,
     after: ShareStates,
+    leaders: &Leaders,
 ) -> Result<BTreeMap<TopicPartition, ShareReading>, ErrorCode> {
     let before = before.as_ref().map_err(|code| *code)?;
 
     let mut readings = BTreeMap::new();
     for (partition, after) in after? {
+        let is_known = leaders.partition(&partition).is_some();
         let high_watermark = match high_watermarks.get(&partition) {
             Some(Ok([end])) => Some(*end),
             // The cluster need not know the leaders of a topic that is not mirrored.
-            Some(Err(EndsError::NoLeader(_))) | None => None,
+            Some(Err(EndsError::NoLeader(_))) if !is_known => None,
+            None => None,
             // The group waits for a later reading, so that it does not fall to its start offset.
             Some(Err(_)) => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
         };
@@ -103,4 +106,45 @@ fn note_progress(
 
     known.replace(group, ranges);
     by_partition
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::MetadataResponse;
+    use kafka_protocol::messages::metadata_response::{
+        MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use truemirror_domain::groups::shares::ShareState;
+    use truemirror_domain::side::Side;
+    use truemirror_wire::api::admin::text;
+
+    use super::*;
+    use crate::cluster::Metadata;
+
+    #[test]
+    fn a_group_waits_for_the_leader_of_a_mirrored_partition_only() {
+        let leaderless = MetadataResponsePartition::default().with_leader_id((-1).into());
+        let mirrored = MetadataResponseTopic::default()
+            .with_name(Some(text("mirrored")))
+            .with_partitions(vec![leaderless]);
+        let response = MetadataResponse::default().with_topics(vec![mirrored]);
+        let mut leaders = Leaders::default();
+        leaders.absorb(&Metadata::from_response(response), true);
+
+        for (topic, error) in [
+            ("mirrored", Some(ErrorCode::LEADER_NOT_AVAILABLE)),
+            ("other", None),
+        ] {
+            let partition = TopicPartition::new(topic, 0);
+            let state = ShareState {
+                start_offset: 0,
+                lag: Some(0),
+            };
+            let states: ShareStates = Ok([(partition.clone(), state)].into());
+            let ends = [(partition, Err(EndsError::NoLeader(Side::Source)))].into();
+
+            let found = readings(&states, &ends, states.clone(), &leaders);
+            assert_eq!(found.err(), error, "{topic}");
+        }
+    }
 }
