@@ -176,7 +176,8 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
         out.push_str(&format!(
             "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{suggested_policy}\" and \
              fence_standby = true. Without them only this\n# direction recovers from a failover. \
-             Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
+             Then grant the rights of: truemirror check --grants --for \
+             drill,failback,switch,replay\n"
         ));
     }
     out

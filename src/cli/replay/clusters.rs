@@ -20,7 +20,7 @@ use truemirror_domain::topics::rescue::rescued_topic;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_preflight::mirrors::Endpoint;
 use truemirror_preflight::survey;
-use truemirror_rescue::replay::{Place, Site};
+use truemirror_rescue::replay::{Place, Route, Site};
 
 /// Why the facts of a cluster are unknown. Each text has its remedy.
 #[derive(Debug, thiserror::Error)]
@@ -104,6 +104,7 @@ impl Facts {
 }
 
 /// A rescue topic of a mirror.
+#[derive(Clone)]
 pub(super) struct RescueTopic {
     /// The topic whose records it has, by its name in the mirror.
     pub(super) topic: Arc<str>,
@@ -111,15 +112,9 @@ pub(super) struct RescueTopic {
     pub(super) place: Place,
 }
 
-/// Where rescued records go.
-pub(super) struct Route {
-    pub(super) target: Place,
-    pub(super) standby: Site,
-}
-
 /// Both clusters of a mirror.
 pub(super) struct Clusters<'c> {
-    mirror: &'c Mirror,
+    pub(super) mirror: &'c Mirror,
     mirror_name: Arc<str>,
     facts: BySide<Facts>,
     /// The plan of a mirror that has a pair.
@@ -218,8 +213,24 @@ impl<'c> Clusters<'c> {
             return Err(Unwritable::Copy { cluster, mirror });
         }
 
-        let standby = self.facts[side.other()].site.clone();
-        Ok(Route { target, standby })
+        Ok(Route {
+            target,
+            standby: self.facts[side.other()].site.clone(),
+            standby_topic: self.name_at(side.other(), &rescue.topic).into(),
+            rescue_topics: self.rescue_topics_of(&rescue.topic),
+        })
+    }
+
+    /// Also those at the source of a mirror without a pair, which a way back by hand has left.
+    fn rescue_topics_of(&self, topic: &str) -> Vec<Place> {
+        let mut found = Vec::new();
+        for (_, facts) in self.facts.iter() {
+            let names = || facts.listing.topics.keys();
+            let own = names().filter(|name| rescued_topic(name, names()) == Some(topic));
+            found.extend(own.filter_map(|name| facts.site.listed(&facts.listing, name)));
+        }
+        found.sort_by(|one, other| one.topic.cmp(&other.topic));
+        found
     }
 
     /// By partition, the last stop of a copy into the cluster that has never had the records.
@@ -256,12 +267,15 @@ impl<'c> Clusters<'c> {
 
     /// A topic of the mirror at one of its clusters.
     fn place(&self, side: Side, topic: &str) -> Option<Place> {
-        let name = match side {
+        let facts = &self.facts[side];
+        facts.site.listed(&facts.listing, self.name_at(side, topic))
+    }
+
+    fn name_at<'t>(&self, side: Side, topic: &'t str) -> &'t str {
+        match side {
             Side::Source => self.mirror.topics.filter.prefix.at_source(topic),
             Side::Destination => topic,
-        };
-        let facts = &self.facts[side];
-        facts.site.listed(&facts.listing, name)
+        }
     }
 
     fn direction(&self, topic: &Arc<str>) -> Direction {

@@ -1,7 +1,8 @@
-//! `truemirror replay`: chooses the rescue topics, asks for confirmation, and prints progress and
-//! result. Must not read or send records itself: `truemirror_rescue::replay` does.
+//! `truemirror replay`: chooses the rescue topics, asks for confirmation, and prints the result.
+//! Must not read or send records itself: `truemirror_rescue::replay` does.
 
 mod clusters;
+mod job;
 mod report;
 
 use std::collections::BTreeSet;
@@ -9,22 +10,18 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 
 use clap::Args;
-use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
-use truemirror_rescue::replay::{
-    Journal, OnDoubt, Outcome, Place, Progress, Reach, Replay, ReplayError, Sibling,
-};
+use truemirror_rescue::replay::{Journal, OnDoubt, Outcome, Reach, Replay, ReplayError, Sibling};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::Selection;
 use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
 
 use self::clusters::{Clusters, ClustersError, RescueTopic};
+use self::job::{Job, Mode};
 use self::report::{Ending, Row};
 use crate::operate::TopicArgs;
-use crate::progress::{ProgressText, with_progress};
 
 /// Arguments of `replay`.
 #[derive(Debug, Args)]
@@ -80,20 +77,6 @@ impl ReplayCommandError {
     }
 }
 
-/// A selected rescue topic.
-struct Job {
-    topic: Arc<str>,
-    rescue: Place,
-    /// The replay, or why there is none.
-    replay: Result<Replay, Ending>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    Preview,
-    Send,
-}
-
 /// Returns the exit code.
 pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<u8, ReplayCommandError> {
     let needs_consent = !args.dry_run && !args.yes;
@@ -112,7 +95,11 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<u8, Replay
         // The active cluster can have changed while the question was open. A rescue topic that has
         // appeared meanwhile has no consent.
         let shown = std::mem::replace(&mut jobs, find_jobs(config, args).await?);
-        jobs.retain(|job| shown.iter().any(|old| is_same(&old.rescue, &job.rescue)));
+        jobs.retain(|job| {
+            shown
+                .iter()
+                .any(|old| old.rescue.place.is_same(&job.rescue.place))
+        });
     }
 
     let mode = if args.dry_run {
@@ -141,7 +128,10 @@ fn mirrors<'c>(config: &'c Config, name: Option<&str>) -> Result<Vec<&'c Mirror>
     }
 }
 
-async fn find_jobs(config: &Config, args: &ReplayArgs) -> Result<Vec<Job>, ReplayCommandError> {
+async fn find_jobs<'c>(
+    config: &'c Config,
+    args: &ReplayArgs,
+) -> Result<Vec<Job<'c>>, ReplayCommandError> {
     let selection = args.topics.selection();
     let mut jobs = Vec::new();
     for mirror in mirrors(config, args.mirror.as_deref())? {
@@ -153,7 +143,7 @@ async fn find_jobs(config: &Config, args: &ReplayArgs) -> Result<Vec<Job>, Repla
     for name in selection.names {
         if !jobs
             .iter()
-            .any(|job| job.topic == name || job.rescue.topic == name)
+            .any(|job| job.rescue.topic == name || job.rescue.place.topic == name)
         {
             return Err(ReplayCommandError::NoRescueTopic(name));
         }
@@ -162,11 +152,11 @@ async fn find_jobs(config: &Config, args: &ReplayArgs) -> Result<Vec<Job>, Repla
 }
 
 /// Adds the selected rescue topics of one mirror. Older ones come first.
-async fn add_jobs(
-    jobs: &mut Vec<Job>,
-    clusters: &Clusters<'_>,
+async fn add_jobs<'c>(
+    jobs: &mut Vec<Job<'c>>,
+    clusters: &Clusters<'c>,
     selection: &Selection,
-    config: &Config,
+    config: &'c Config,
     args: &ReplayArgs,
 ) -> Result<(), ReplayError> {
     let rescue_topics = clusters.rescue_topics();
@@ -182,19 +172,28 @@ async fn add_jobs(
         let Some(selected_by) = selected_by(selection, rescue) else {
             continue;
         };
-        if jobs.iter().any(|job| is_same(&job.rescue, place)) {
+        if jobs.iter().any(|job| job.rescue.place.is_same(place)) {
             continue;
         }
 
-        let sum_of_ends = place.sum_of_ends().await?;
-        let handled = if journal.is_complete(&place.topic, place.topic_id, sum_of_ends) {
-            Handled::Replayed
-        } else if clusters.is_acknowledged(rescue) {
-            Handled::Acknowledged
-        } else {
-            Handled::NotYet
-        };
+        let mut siblings = Vec::new();
+        let mut unfinished_siblings = Vec::new();
+        for other in rescue_topics
+            .iter()
+            .filter(|other| are_siblings(rescue, other))
+        {
+            let replays_it =
+                |job: &Job<'_>| job.replay.is_ok() && job.rescue.place.is_same(&other.place);
+            siblings.push(Sibling {
+                place: other.place.clone(),
+                goes_first: jobs.iter().any(replays_it),
+            });
+            if handled(other, clusters, &journal).await? == Handled::NotYet {
+                unfinished_siblings.push(other.place.clone());
+            }
+        }
 
+        let handled = handled(rescue, clusters, &journal).await?;
         let route = match left_out(&rescue.topic, selected_by, handled) {
             Some(cause) => Err(Ending::LeftOut(cause)),
             None => clusters
@@ -203,9 +202,8 @@ async fn add_jobs(
         };
         let replay = route.map(|route| Replay {
             rescue: place.clone(),
-            target: route.target,
-            standby: route.standby,
-            siblings: siblings(rescue, &rescue_topics, jobs),
+            route,
+            siblings,
             stops: clusters.stops(rescue),
             journal_replicas: config.state.replication_factor,
             on_doubt: if args.risk_old_values {
@@ -215,16 +213,32 @@ async fn add_jobs(
             },
         });
         jobs.push(Job {
-            topic: Arc::clone(&rescue.topic),
-            rescue: place.clone(),
+            config,
+            mirror: clusters.mirror,
+            rescue: rescue.clone(),
+            unfinished_siblings,
             replay,
         });
     }
     Ok(())
 }
 
-fn is_same(one: &Place, other: &Place) -> bool {
-    one.topic == other.topic && one.topic_id == other.topic_id
+async fn handled(
+    rescue: &RescueTopic,
+    clusters: &Clusters<'_>,
+    journal: &Journal,
+) -> Result<Handled, ReplayError> {
+    let place = &rescue.place;
+    let sum_of_ends = place.sum_of_ends().await?;
+    Ok(
+        if journal.is_complete(&place.topic, place.topic_id, sum_of_ends) {
+            Handled::Replayed
+        } else if clusters.is_acknowledged(rescue) {
+            Handled::Acknowledged
+        } else {
+            Handled::NotYet
+        },
+    )
 }
 
 fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy> {
@@ -242,79 +256,43 @@ fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy
 
 /// Only rescue topics at the same cluster count. An equal record in a rescue topic at the other
 /// cluster was replayed to its old offset and lost again, so it must be sent once more.
-fn siblings(rescue: &RescueTopic, all: &[RescueTopic], earlier_jobs: &[Job]) -> Vec<Sibling> {
-    let is_sibling = |other: &&RescueTopic| {
-        other.topic == rescue.topic
-            && other.side == rescue.side
-            && !is_same(&other.place, &rescue.place)
-    };
-    let sibling = |other: &RescueTopic| {
-        let replays_it = |job: &Job| job.replay.is_ok() && is_same(&job.rescue, &other.place);
-        Sibling {
-            place: other.place.clone(),
-            goes_first: earlier_jobs.iter().any(replays_it),
-        }
-    };
-    all.iter().filter(is_sibling).map(sibling).collect()
+fn are_siblings(one: &RescueTopic, other: &RescueTopic) -> bool {
+    one.topic == other.topic && one.side == other.side && !one.place.is_same(&other.place)
 }
 
 /// A failure holds back the later rescue topics of its topic, so that the order stays. Other topics
 /// go on.
-async fn run_jobs(jobs: &[Job], mode: Mode) -> Vec<Row> {
+async fn run_jobs(jobs: &[Job<'_>], mode: Mode) -> Vec<Row> {
     let mut failed_topics = BTreeSet::new();
     let mut rows = Vec::new();
     for job in jobs {
+        let topic = &job.rescue.topic;
         let mut outcome = Outcome::default();
-        let ending = match &job.replay {
-            Err(ending) => ending.clone(),
-            Ok(_) if failed_topics.contains(&job.topic) => {
-                Ending::Failed("it waits for an older rescue topic of its topic".to_owned())
-            }
-            Ok(replay) => run_replay(replay, mode, &mut outcome).await,
+        let ending = if job.replay.is_ok() && failed_topics.contains(topic) {
+            Ending::Failed("it waits for an older rescue topic of its topic".to_owned())
+        } else {
+            job.run(mode, &mut outcome).await
         };
 
         if matches!(ending, Ending::Failed(_)) {
-            failed_topics.insert(&job.topic);
+            failed_topics.insert(topic);
         }
-        let target = job.replay.as_ref().ok().map(|replay| &replay.target);
+        let target = job.replay.as_ref().ok().map(|replay| &replay.route.target);
         rows.push(Row {
-            topic: Arc::clone(target.map_or(&job.topic, |target| &target.topic)),
-            rescue: job.rescue.clone(),
+            topic: Arc::clone(target.map_or(topic, |target| &target.topic)),
+            rescue: job.rescue.place.clone(),
             active: target.map(|target| Arc::clone(&target.site.name)),
             ending,
             outcome,
+            unfinished_siblings: job.unfinished_siblings.clone(),
         });
     }
+
+    let replayed = rows.iter().filter(|row| row.ending == Ending::Replayed);
+    let replayed = Vec::from_iter(replayed.map(|row| row.rescue.clone()));
+    for row in &mut rows {
+        row.unfinished_siblings
+            .retain(|sibling| !replayed.iter().any(|place| place.is_same(sibling)));
+    }
     rows
-}
-
-async fn run_replay(replay: &Replay, mode: Mode, outcome: &mut Outcome) -> Ending {
-    let progress = Progress::default();
-    let work = match mode {
-        Mode::Preview => replay.preview(outcome, &progress),
-        Mode::Send => replay.send(outcome, &progress),
-    };
-
-    let name = &replay.rescue.topic;
-    let result = with_progress(name, || progress_text(name, &progress), work).await;
-    match (result, mode) {
-        (Ok(()), Mode::Preview) => Ending::WouldReplay,
-        (Ok(()), Mode::Send) => Ending::Replayed,
-        (Err(error), _) => Ending::Failed(chain(&error).to_string()),
-    }
-}
-
-fn progress_text(name: &str, progress: &Progress) -> ProgressText {
-    let beside_bar = format!(
-        "{} records: {} read, {} done",
-        HumanCount(progress.records()),
-        HumanCount(progress.surveyed()),
-        HumanCount(progress.handled())
-    );
-    ProgressText {
-        done: progress.surveyed().saturating_add(progress.handled()),
-        total: progress.records().saturating_mul(2),
-        line: format!("{name}: {beside_bar}"),
-        beside_bar,
-    }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::topics::applications::application_of;
 use truemirror_kafka::cluster::tools::quoted;
-use truemirror_rescue::replay::{Outcome, Place};
+use truemirror_rescue::replay::{Outcome, Place, RacedKey};
 use truemirror_terminal::output::to_json;
 
 use crate::exit;
@@ -41,6 +41,8 @@ pub(super) struct Row {
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
     pub(super) outcome: Outcome,
+    /// Their replays need this rescue topic to find the records that were rescued twice.
+    pub(super) unfinished_siblings: Vec<Place>,
 }
 
 impl Row {
@@ -54,8 +56,8 @@ impl Row {
     fn delete_command(&self) -> Option<String> {
         let command = self.rescue.site.cluster.tools().command("kafka-topics.sh");
         let topic = quoted(&self.rescue.topic);
-        self.is_done()
-            .then(|| format!("{command} --delete --topic {topic}"))
+        let is_needless = self.is_done() && self.unfinished_siblings.is_empty();
+        is_needless.then(|| format!("{command} --delete --topic {topic}"))
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -120,13 +122,7 @@ impl Row {
             }
         }
 
-        for raced in &outcome.raced_keys {
-            lines.push(format!(
-                "RACED: key {} has an old value again; write the record at offset {} of partition \
-                 {} once more",
-                raced.key, raced.offset, raced.partition
-            ));
-        }
+        lines.extend(outcome.raced_keys.iter().map(raced_line));
         match &self.ending {
             Ending::LeftOut(cause @ LeftOut::Replayed) => lines.push(cause.to_string()),
             Ending::LeftOut(cause) => lines.push(format!(
@@ -136,8 +132,23 @@ impl Row {
             Ending::Failed(cause) => lines.push(format!("FAILED: {cause}")),
             Ending::WouldReplay | Ending::Replayed => {}
         }
+
+        if self.is_done() {
+            lines.extend(self.unfinished_siblings.iter().map(|sibling| {
+                let name = &sibling.topic;
+                format!("keep it until {name} is replayed, which can have the same records")
+            }));
+        }
         lines
     }
+}
+
+pub(super) fn raced_line(raced: &RacedKey) -> String {
+    format!(
+        "RACED: key {} has an old value again; write the record at offset {} of partition {} once \
+         more",
+        raced.key, raced.offset, raced.partition
+    )
 }
 
 fn records(count: u64) -> String {

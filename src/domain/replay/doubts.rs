@@ -42,7 +42,7 @@ impl fmt::Display for Doubt {
 pub struct RecordedStop {
     /// The end of the copied records of the partition.
     pub offset: i64,
-    /// Only a pair records the time of its commands.
+    /// The time of the last command that has sent clients there. Only a pair records it.
     pub time_ms: Option<i64>,
 }
 
@@ -95,14 +95,15 @@ impl Fork {
         doubts
     }
 
-    /// The highest age of a tombstone that is newer than a rescued record. Such a tombstone has
-    /// come after the failover and after the first rescued record. A time in the future proves
-    /// nothing.
+    /// The highest age of a tombstone since the failover. Either time can be later than the
+    /// failover: a repeated command renews its time, and clients can have stayed at the old
+    /// cluster. So the earlier time counts. A time in the future proves nothing.
     fn age(&self, now_ms: i64) -> Option<Duration> {
-        let failover_ms = self.failover().and_then(|stop| stop.time_ms);
-        let times = failover_ms.into_iter().chain([self.first_rescued_ms]);
-        let ages = times.filter_map(|time_ms| u64::try_from(now_ms.checked_sub(time_ms)?).ok());
-        ages.min().map(Duration::from_millis)
+        let age_of = |time_ms: i64| u64::try_from(now_ms.checked_sub(time_ms)?).ok();
+        let of_record = age_of(self.first_rescued_ms)?;
+        let command_ms = self.failover().and_then(|stop| stop.time_ms);
+        let of_command = command_ms.and_then(age_of).unwrap_or(0);
+        Some(Duration::from_millis(of_record.max(of_command)))
     }
 }
 
@@ -136,7 +137,7 @@ mod tests {
     #[test]
     fn a_log_that_may_hide_a_newer_record_is_in_doubt() {
         type Change = fn(&mut Fork);
-        let cases: [(Change, &[Doubt]); 9] = [
+        let cases: [(Change, &[Doubt]); 11] = [
             (|_| {}, &[]),
             (
                 |fork| fork.first_rescued_ms = 90_000,
@@ -160,7 +161,12 @@ mod tests {
                     fork.first_rescued_ms = 1;
                     fork.stop = stop(100, Some(95_000));
                 },
-                &[],
+                &[TombstonesMayBeGone],
+            ),
+            (|fork| fork.stop = stop(100, Some(96_000)), &[]),
+            (
+                |fork| fork.stop = stop(100, Some(90_000)),
+                &[TombstonesMayBeGone],
             ),
             (
                 |fork| {

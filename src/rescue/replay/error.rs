@@ -68,6 +68,21 @@ pub enum ReplayError {
     )]
     Doubts(Vec<Doubt>),
     #[error(
+        "only {standby} has some records that an earlier replay has sent, and they must come \
+         first; let the mirror repair the topic there (see truemirror status), and repeat the \
+         command"
+    )]
+    LostAtStandby { standby: Arc<str> },
+    #[error(
+        "a failover has lost records that an earlier replay has sent, and they must come first; \
+         {cluster} has them in a rescue topic: run the command with --topics {rescue_topic}, and \
+         then repeat this one"
+    )]
+    LostInRescueTopic {
+        rescue_topic: Arc<str>,
+        cluster: Arc<str>,
+    },
+    #[error(
         "{target} refuses the record at offset {position} of the rescue topic ({record}): \
          {refusal}; {}, and repeat the command",
         record_remedy(*code)

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::state_topic::values::new_replicas;
-use truemirror_domain::topics::rescue::JOURNAL_TOPIC;
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::types::{ProducerId, TopicId};
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{NewTopic, create_topic};
@@ -46,19 +46,31 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub(super) enum Step {
-    Sent {
-        partition: i32,
-        /// Each record of the rescue partition below this offset is sent or left out.
-        position: i64,
-        producer_id: i64,
-        /// The offsets that the records of this transaction have got.
-        offsets: Vec<Range<i64>>,
+    Sent(Sent),
+    /// All partitions are sent, and the keys that raced are named.
+    Complete {
+        sum_of_ends: i64,
     },
-    /// All partitions are sent, and the keys that raced are known.
-    Complete { sum_of_ends: i64 },
     /// A step that only a later version knows.
     #[serde(other)]
     Other,
+}
+
+/// One transaction with records of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sent {
+    pub(super) partition: i32,
+    /// Each record of the rescue partition below this offset is sent or left out.
+    pub(super) position: i64,
+    pub(super) producer_id: i64,
+    /// The offsets that the records of this transaction have got.
+    pub(super) offsets: Vec<Range<i64>>,
+    /// The first rescue topic that has had these records, which tells their age. It is an older
+    /// one than that of the entry if a failover has lost the records again.
+    pub(super) origin: String,
+    /// The newest rescue topic of the topic at the time of the transaction. The names end with
+    /// their times, so this orders transactions and rescues without the clock of a broker.
+    pub(super) newest_rescue_topic: String,
 }
 
 impl Entry {
@@ -69,6 +81,10 @@ impl Entry {
             rescue_topic_id: hexadecimal(rescue.topic_id),
             step,
         }
+    }
+
+    fn is_of(&self, rescue_topic: &str, topic_id: TopicId) -> bool {
+        self.rescue_topic == rescue_topic && self.rescue_topic_id == hexadecimal(topic_id)
     }
 
     pub(super) fn record(&self) -> Record {
@@ -106,6 +122,32 @@ pub struct Journal {
 struct StoredEntry {
     cluster_id: Option<Arc<str>>,
     entry: Entry,
+}
+
+/// A transaction of the journal, with the facts of its entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Transaction<'j> {
+    stored: &'j StoredEntry,
+    pub(super) sent: &'j Sent,
+}
+
+impl Transaction<'_> {
+    pub(super) fn is_of(&self, rescue: &Place) -> bool {
+        self.stored.entry.is_of(&rescue.topic, rescue.topic_id)
+    }
+
+    pub(super) fn went_to(&self, site: &Site) -> bool {
+        self.stored.cluster_id == site.cluster.cluster_id()
+    }
+
+    pub(super) fn is_older_than(&self, rescue: &Place) -> bool {
+        *self.sent.newest_rescue_topic < *rescue.topic
+    }
+
+    /// True if the records were in the log from which `rescue` was filled later.
+    pub(super) fn may_be_in(&self, rescue: &Place) -> bool {
+        self.went_to(&rescue.site) && self.is_older_than(rescue)
+    }
 }
 
 impl Journal {
@@ -183,64 +225,59 @@ impl Journal {
         Ok(())
     }
 
-    fn steps(&self, rescue_topic: &str, topic_id: TopicId) -> Vec<&Step> {
-        let id = hexadecimal(topic_id);
-        let entries = self.entries.iter().map(|stored| &stored.entry);
-        entries
-            .filter(|entry| entry.rescue_topic == rescue_topic && entry.rescue_topic_id == id)
-            .map(|entry| &entry.step)
-            .collect()
-    }
-
     /// True if a replay has ended, and the rescue topic has got no record since.
     pub fn is_complete(&self, rescue_topic: &str, topic_id: TopicId, sum_of_ends: i64) -> bool {
-        let steps = self.steps(rescue_topic, topic_id);
-        steps.contains(&&Step::Complete { sum_of_ends })
+        let complete = Step::Complete { sum_of_ends };
+        let mut entries = self.entries.iter().map(|stored| &stored.entry);
+        entries.any(|entry| entry.step == complete && entry.is_of(rescue_topic, topic_id))
+    }
+
+    /// The transactions into one partition of the topic of `rescue`, from all its rescue topics.
+    /// Those of one cluster have the order of time.
+    pub(super) fn transactions(&self, rescue: &Place, index: i32) -> Vec<Transaction<'_>> {
+        // The topic of an entry will not do: a prefix gives it another name at each cluster.
+        let topic = rescued_topic(&rescue.topic, []);
+
+        let mut transactions = Vec::new();
+        for stored in &self.entries {
+            if let Step::Sent(sent) = &stored.entry.step
+                && sent.partition == index
+                && rescued_topic(&stored.entry.rescue_topic, []) == topic
+            {
+                transactions.push(Transaction { stored, sent });
+            }
+        }
+        transactions
     }
 
     /// The offset of a rescue partition at which its replay goes on.
     pub(super) fn position(&self, rescue: &Place, index: i32) -> i64 {
-        let steps = self.steps(&rescue.topic, rescue.topic_id).into_iter();
-        let positions = steps.filter_map(|step| match step {
-            Step::Sent {
-                partition,
-                position,
-                ..
-            } if *partition == index => Some(*position),
-            _ => None,
-        });
-        positions.max().unwrap_or(0)
+        position_after(&self.transactions(rescue, index), rescue)
     }
 
-    /// The records in a partition of `target` that came from the rescue topics whose names `fit`.
-    pub(super) fn replayed(
-        &self,
-        target: &Place,
-        index: i32,
-        fits: impl Fn(&str) -> bool,
-    ) -> Replayed {
-        let mut replayed = Replayed::default();
-        for StoredEntry { cluster_id, entry } in &self.entries {
-            if let Step::Sent {
-                partition,
-                producer_id,
-                offsets,
-                ..
-            } = &entry.step
-                && *partition == index
-                && *entry.topic == *target.topic
-                && fits(&entry.rescue_topic)
-            {
-                let writer = if *cluster_id == target.site.cluster.cluster_id() {
-                    Writer::Replay(ProducerId(*producer_id))
-                } else {
-                    Writer::Mirror
-                };
-                replayed.add(writer, offsets);
-            }
+    /// The first offset of a partition of `sibling` whose record can be a twin of one in `rescue`.
+    ///
+    /// If a replay has written to their cluster between both rescues, a record that was sent before
+    /// the second rescue can have landed at its old offset. `rescue` then has it because it was
+    /// lost again.
+    pub(super) fn first_twin(&self, sibling: &Place, rescue: &Place, index: i32) -> i64 {
+        let mut older = self.transactions(rescue, index);
+        older.retain(|transaction| transaction.is_older_than(rescue));
+
+        let is_between = |transaction: &Transaction<'_>| {
+            transaction.may_be_in(rescue) && !transaction.is_older_than(sibling)
+        };
+        if older.iter().any(is_between) {
+            position_after(&older, sibling)
+        } else {
+            0
         }
-        replayed
     }
+}
+
+fn position_after(transactions: &[Transaction<'_>], rescue: &Place) -> i64 {
+    let own = transactions.iter().filter(|one| one.is_of(rescue));
+    own.map(|one| one.sent.position).max().unwrap_or(0)
 }
 
 /// Who has put replayed records into a log.
@@ -260,6 +297,20 @@ pub(super) struct Replayed {
 }
 
 impl Replayed {
+    /// The records of these transactions in the log at `site`.
+    pub(super) fn at<'j>(site: &Site, transactions: impl Iterator<Item = Transaction<'j>>) -> Self {
+        let mut replayed = Self::default();
+        for transaction in transactions {
+            let writer = if transaction.went_to(site) {
+                Writer::Replay(ProducerId(transaction.sent.producer_id))
+            } else {
+                Writer::Mirror
+            };
+            replayed.add(writer, &transaction.sent.offsets);
+        }
+        replayed
+    }
+
     pub(super) fn add(&mut self, writer: Writer, offsets: &[Range<i64>]) {
         let spans = offsets.iter().map(|range| (writer, range.clone()));
         self.spans.extend(spans);
@@ -294,17 +345,20 @@ mod tests {
 
     #[test]
     fn stored_entries_stay_readable() {
-        let sent = Step::Sent {
+        let sent = Step::Sent(Sent {
             partition: 2,
             position: 40,
             producer_id: 7,
             offsets: vec![100..130, 135..145],
-        };
+            origin: "q".to_owned(),
+            newest_rescue_topic: "s".to_owned(),
+        });
         for (step, json) in [
             (
                 sent,
                 r#""step":"sent","partition":2,"position":40,"producer_id":7,
-                "offsets":[{"start":100,"end":130},{"start":135,"end":145}]"#,
+                "offsets":[{"start":100,"end":130},{"start":135,"end":145}],
+                "origin":"q","newest_rescue_topic":"s""#,
             ),
             (
                 Step::Complete { sum_of_ends: 9 },

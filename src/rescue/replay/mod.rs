@@ -7,6 +7,7 @@
 
 mod error;
 mod journal;
+mod lost;
 mod originals;
 mod partition;
 mod place;
@@ -28,12 +29,13 @@ use truemirror_kafka::records::transactional::TransactionalProducer;
 use truemirror_wire::records::Record;
 
 pub use self::error::ReplayError;
-use self::journal::Step;
 pub use self::journal::{Journal, Reach};
+use self::journal::{Replayed, Step, Transaction};
+use self::lost::{LostAgain, check_order};
 use self::originals::Run;
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
-pub use self::place::{Place, Site};
+pub use self::place::{Place, Route, Site};
 pub use self::report::{Outcome, Progress, RacedKey};
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
@@ -60,10 +62,7 @@ pub enum OnDoubt {
 #[derive(Debug)]
 pub struct Replay {
     pub rescue: Place,
-    /// The topic at the active cluster.
-    pub target: Place,
-    /// The other cluster. It has a journal if it was active during an earlier call.
-    pub standby: Site,
+    pub route: Route,
     pub siblings: Vec<Sibling>,
     /// By partition, where the state topics have one.
     pub stops: BTreeMap<i32, RecordedStop>,
@@ -91,8 +90,43 @@ struct Survey {
     sum_of_ends: i64,
 }
 
+/// A replay that is ready to send.
+pub struct Prepared<'r> {
+    replay: &'r Replay,
+    journal: Journal,
+    session: Session<'r>,
+    survey: Survey,
+}
+
+impl Prepared<'_> {
+    #[boxed]
+    pub async fn send(
+        &mut self,
+        outcome: &mut Outcome,
+        progress: &Progress,
+    ) -> Result<(), ReplayError> {
+        let session = Some(&mut self.session);
+        self.replay
+            .replay_partitions(&self.survey, &self.journal, session, outcome, progress)
+            .await
+    }
+
+    /// Ends the task of a rescue topic that is sent. No later call looks at its keys again.
+    #[boxed]
+    pub async fn complete(&mut self) -> Result<(), ReplayError> {
+        let sum_of_ends = self.survey.sum_of_ends;
+        self.session.commit(Step::Complete { sum_of_ends }).await?;
+
+        // The markers follow the response to a commit. This read waits for the last one, so that a
+        // `status` right after the command sees the entry.
+        Journal::default()
+            .read(&self.session.journal, Reach::Everything)
+            .await
+    }
+}
+
 impl Replay {
-    /// Counts what [`Self::send`] would do, and writes nothing.
+    /// Counts what a replay would do, and writes nothing.
     #[boxed]
     pub async fn preview(
         &self,
@@ -101,7 +135,7 @@ impl Replay {
     ) -> Result<(), ReplayError> {
         let configs = self.inspect_target(outcome).await?;
         let mut journal = Journal::default();
-        for site in [&self.target.site, &self.standby] {
+        for site in [&self.route.target.site, &self.route.standby] {
             journal.read_at(site, Reach::Decided).await?;
         }
 
@@ -110,56 +144,55 @@ impl Replay {
             .await
     }
 
+    /// Fences earlier calls, and reads the rescue topic once. Fails if it must not be sent.
     #[boxed]
-    pub async fn send(
-        &self,
+    pub async fn prepare<'r>(
+        &'r self,
         outcome: &mut Outcome,
         progress: &Progress,
-    ) -> Result<(), ReplayError> {
+    ) -> Result<Prepared<'r>, ReplayError> {
         let configs = self.inspect_target(outcome).await?;
         let mut journal = Journal::default();
-        let mut session = self.take_over(&mut journal).await?;
+        let session = self.take_over(&mut journal).await?;
 
         let survey = self.survey(configs, &journal, outcome, progress).await?;
-        self.replay_partitions(&survey, &journal, Some(&mut session), outcome, progress)
-            .await?;
-
-        let sum_of_ends = survey.sum_of_ends;
-        session.commit(Step::Complete { sum_of_ends }).await?;
-
-        // The markers follow the response to a commit. This read waits for the last one, so that a
-        // `status` right after the command sees the entry.
-        Journal::default()
-            .read(&session.journal, Reach::Everything)
-            .await
+        Ok(Prepared {
+            replay: self,
+            journal,
+            session,
+            survey,
+        })
     }
 
     async fn inspect_target(&self, outcome: &mut Outcome) -> Result<TargetConfigs, ReplayError> {
-        let configs = target::inspect(&self.target).await?;
+        let configs = target::inspect(&self.route.target).await?;
         outcome.gets_new_timestamps = configs.has_append_time;
         Ok(configs)
     }
 
     /// Fences all earlier calls, and then reads their progress into `journal`.
     async fn take_over(&self, journal: &mut Journal) -> Result<Session<'_>, ReplayError> {
-        let id: Arc<str> = format!("{TRANSACTIONAL_PREFIX}{}", self.target.topic).into();
+        let id_of = |topic: &str| Arc::<str>::from(format!("{TRANSACTIONAL_PREFIX}{topic}"));
 
         // A call from before the last failover can still be writing to the standby.
-        if let Some(place) = Journal::find(&self.standby).await? {
-            TransactionalProducer::take(&self.standby.cluster, Arc::clone(&id)).await?;
+        if let Some(place) = Journal::find(&self.route.standby).await? {
+            let id = id_of(&self.route.standby_topic);
+            TransactionalProducer::take(&self.route.standby.cluster, id).await?;
             journal.read(&place, Reach::Everything).await?;
         }
 
-        let active = &self.target.site;
+        let active = &self.route.target.site;
         let place = Journal::create(active, self.journal_replicas).await?;
+        let id = id_of(&self.route.target.topic);
         let producer = TransactionalProducer::take(&active.cluster, id).await?;
         journal.read(&place, Reach::Everything).await?;
 
         Ok(Session {
             producer,
             journal: place,
-            target: &self.target,
+            target: &self.route.target,
             rescue: &self.rescue,
+            newest_rescue: self.route.rescue_topics.last().unwrap_or(&self.rescue),
         })
     }
 
@@ -171,15 +204,21 @@ impl Replay {
         outcome: &mut Outcome,
         progress: &Progress,
     ) -> Result<Survey, ReplayError> {
-        let active_before = self.target.all_bounds().await?;
+        let active_before = self.route.target.all_bounds().await?;
         let quiet_at = Instant::now() + QUIET_TIME;
         let keys = configs.tombstones_kept.map(|_| RescuedKeys::default());
         let mut survey = self.read_runs(keys, journal, outcome, progress).await?;
 
         let needed = survey.partitions.last().map_or(0, |last| last.index + 1);
-        let found = self.target.partitions;
+        let found = self.route.target.partitions;
         if found < needed {
             return Err(ReplayError::FewerPartitions { found, needed });
+        }
+
+        for partition in &survey.partitions {
+            if partition.has_work {
+                check_order(journal, &self.route, &self.rescue, partition.index).await?;
+            }
         }
 
         let Some(tombstones_kept) = configs.tombstones_kept else {
@@ -257,11 +296,17 @@ impl Replay {
         };
 
         let index = partition.index;
-        let active = self.target.bounds(index).await?;
-        let cluster = &self.target.site.cluster;
+        let active = self.route.target.bounds(index).await?;
+        let cluster = &self.route.target.site.cluster;
         let timeout = cluster.options().request_timeout;
         let later_ms = first.first_ms.saturating_add(1);
-        let later = look_up(cluster, &self.target.partition(index), later_ms, timeout).await;
+        let later = look_up(
+            cluster,
+            &self.route.target.partition(index),
+            later_ms,
+            timeout,
+        )
+        .await;
         let later = later.map_err(Box::new)?;
 
         Ok(Some(Fork {
@@ -276,7 +321,7 @@ impl Replay {
 
     /// The doubts that concern all partitions. `before` has the active logs a while ago.
     async fn doubts_of_topic(&self, before: &[Bounds]) -> Result<Vec<Doubt>, ReplayError> {
-        let now = self.target.all_bounds().await?;
+        let now = self.route.target.all_bounds().await?;
         let is_written =
             |(before, now): (&Bounds, &Bounds)| now.end != before.end || now.stable < now.end;
 
@@ -284,13 +329,14 @@ impl Replay {
         if before.iter().zip(&now).any(is_written) {
             doubts.push(Doubt::ProducersWrite);
         }
-        if self.target.partitions > self.rescue.partitions {
+        if self.route.target.partitions > self.rescue.partitions {
             doubts.push(Doubt::PartitionsAdded);
         }
         Ok(doubts)
     }
 
-    /// One partition at a time, so that the memory does not depend on the size of the topic.
+    /// One partition at a time. The memory does not grow with the number of records, but a watch
+    /// keeps each key of its partition that clients have written and that may be a rescued one.
     async fn replay_partitions(
         &self,
         survey: &Survey,
@@ -300,28 +346,35 @@ impl Replay {
         progress: &Progress,
     ) -> Result<(), ReplayError> {
         let name = &*self.rescue.topic;
-        let is_own_or_sibling = |other: &str| {
-            let mut siblings = self.siblings.iter();
-            other == name || siblings.any(|sibling| *sibling.place.topic == *other)
+        let active = &self.route.target.site;
+        let is_own_or_of_sibling = |transaction: &Transaction<'_>| {
+            let is_of_it = |sibling: &Sibling| transaction.is_of(&sibling.place);
+            transaction.is_of(&self.rescue)
+                || (self.siblings.iter().any(is_of_it) && !transaction.may_be_in(&self.rescue))
         };
+        // The names of the rescue topics of one topic end with their times.
+        let has_no_newer_records =
+            |transaction: &Transaction<'_>| *transaction.sent.origin <= *name;
 
         for partition in &survey.partitions {
             let index = partition.index;
+            let transactions = journal.transactions(&self.rescue, index);
+            let all = || transactions.iter().copied();
             let watch = survey.keys.as_ref().zip(partition.fork);
             let watch = watch.map(|(keys, fork)| KeyWatch {
                 keys: NewerKeys::new(keys),
                 offset: fork.offset(),
-                // The names of the rescue topics of one topic end with their times.
-                replayed: journal.replayed(&self.target, index, |other| other <= name),
+                replayed: Replayed::at(active, all().filter(has_no_newer_records)),
             });
 
             let replay = PartitionReplay {
-                target: &self.target,
+                target: &self.route.target,
                 index,
-                active: self.target.bounds(index).await?,
+                active: self.route.target.bounds(index).await?,
                 resume_at: partition.resume_at,
-                sent_before: journal.replayed(&self.target, index, is_own_or_sibling),
+                sent_before: Replayed::at(active, all().filter(is_own_or_of_sibling)),
                 handled_runs: self.handled_runs_of_siblings(journal, index).await?,
+                lost_again: LostAgain::find(&transactions, &self.rescue, &partition.runs),
                 watch,
                 sender: session.as_mut().map(|session| Sender::new(session, index)),
                 outcome,
@@ -344,12 +397,13 @@ impl Replay {
             } else {
                 journal.position(place, index)
             };
-            if index >= place.partitions || handled_end == 0 {
+            let first_twin = journal.first_twin(place, &self.rescue, index);
+            if index >= place.partitions || handled_end <= first_twin {
                 continue;
             }
 
             let bounds = place.bounds(index).await?;
-            let positions = bounds.start..bounds.end.min(handled_end);
+            let positions = bounds.start.max(first_twin)..bounds.end.min(handled_end);
             runs.extend(Run::all(&place.log(index), positions, |_| {}).await?);
         }
         Ok(runs)

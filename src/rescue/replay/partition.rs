@@ -9,6 +9,7 @@ use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
 use super::journal::{Replayed, Writer};
+use super::lost::LostAgain;
 use super::originals::{Finder, Rescued, Run};
 use super::place::{Bounds, Place};
 use super::report::{Outcome, Progress, RacedKey};
@@ -70,6 +71,7 @@ pub(super) struct PartitionReplay<'p, 'r> {
     pub(super) sent_before: Replayed,
     /// The runs that a replay has dealt with, also those of other rescue topics.
     pub(super) handled_runs: Vec<Run>,
+    pub(super) lost_again: LostAgain<'p>,
     /// Only a compacted topic has a watch.
     pub(super) watch: Option<KeyWatch<'p>>,
     /// A dry run has no sender.
@@ -121,6 +123,7 @@ impl PartitionReplay<'_, '_> {
                 continue;
             }
 
+            self.note_origin(position, &original).await?;
             let fate = if is_there {
                 Fate::AlreadyThere
             } else {
@@ -135,6 +138,22 @@ impl PartitionReplay<'_, '_> {
 
         if run.positions.end > self.resume_at {
             self.flush(run.positions.end).await?;
+        }
+        Ok(())
+    }
+
+    /// An entry of the journal names one origin, so another origin ends the transaction.
+    async fn note_origin(&mut self, position: i64, original: &Record) -> Result<(), ReplayError> {
+        let origin = self.lost_again.origin(original.offset);
+        if self
+            .sender
+            .as_ref()
+            .is_some_and(|sender| sender.origin != origin)
+        {
+            self.flush(position).await?;
+        }
+        if let Some(sender) = &mut self.sender {
+            sender.origin = origin;
         }
         Ok(())
     }

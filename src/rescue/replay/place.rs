@@ -75,6 +75,19 @@ pub struct Place {
     pub partitions: i32,
 }
 
+/// Where the rescued records of a topic go.
+#[derive(Debug)]
+pub struct Route {
+    /// The topic at the active cluster.
+    pub target: Place,
+    /// The other cluster. It has a journal if it was active during an earlier call.
+    pub standby: Site,
+    /// The name of the topic there.
+    pub standby_topic: Arc<str>,
+    /// All rescue topics of the topic at both clusters, in the order of time.
+    pub rescue_topics: Vec<Place>,
+}
+
 /// The offsets of one log. The ends are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Bounds {
@@ -86,6 +99,13 @@ pub(super) struct Bounds {
 }
 
 impl Place {
+    /// True for the same topic at the same cluster.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.topic == other.topic
+            && self.topic_id == other.topic_id
+            && self.site.cluster.cluster_id() == other.site.cluster.cluster_id()
+    }
+
     pub(super) fn partition(&self, index: i32) -> TopicPartition {
         TopicPartition::of(&self.topic, index)
     }

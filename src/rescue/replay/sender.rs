@@ -12,7 +12,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
-use super::journal::{Entry, Step};
+use super::journal::{Entry, Sent, Step};
 use super::place::Place;
 use crate::batch::Batcher;
 
@@ -30,6 +30,7 @@ pub(super) struct Session<'r> {
     pub(super) journal: Place,
     pub(super) target: &'r Place,
     pub(super) rescue: &'r Place,
+    pub(super) newest_rescue: &'r Place,
 }
 
 impl Session<'_> {
@@ -60,6 +61,8 @@ struct Transaction {
 pub(super) struct Sender<'s, 'r> {
     session: &'s mut Session<'r>,
     index: i32,
+    /// The origin of the queued records, if it is not the rescue topic of the session.
+    pub(super) origin: Option<&'s str>,
     batcher: Batcher,
     open: Transaction,
     committed: Committed,
@@ -70,6 +73,7 @@ impl<'s, 'r> Sender<'s, 'r> {
         Self {
             session,
             index,
+            origin: None,
             batcher: Batcher::default(),
             open: Transaction::default(),
             committed: Committed::default(),
@@ -118,12 +122,14 @@ impl<'s, 'r> Sender<'s, 'r> {
 
     async fn commit(&mut self, position: i64) -> Result<(), ReplayError> {
         let Transaction { offsets, .. } = std::mem::take(&mut self.open);
-        let step = Step::Sent {
+        let step = Step::Sent(Sent {
             partition: self.index,
             position,
             producer_id: self.producer_id().0,
             offsets: offsets.clone(),
-        };
+            origin: self.origin.unwrap_or(&self.session.rescue.topic).to_owned(),
+            newest_rescue_topic: self.session.newest_rescue.topic.to_string(),
+        });
         self.session.commit(step).await?;
 
         for range in offsets {

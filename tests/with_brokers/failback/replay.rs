@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use super::rescue::rescue_topics;
@@ -24,6 +25,7 @@ use crate::support::steps::{arrives, end, end_of, produce, stop_and_time, wait_i
 
 const PRODUCE: i16 = 0;
 const ADD_PARTITIONS_TO_TXN: i16 = 24;
+const END_TXN: i16 = 26;
 
 /// The records that a read_committed consumer sees in a partition: in their order, without offsets.
 async fn contents(cluster: &KafkaCluster, topic: &str, partition: i32) -> Vec<String> {
@@ -65,6 +67,13 @@ fn timed(mut records: Vec<TestRecord>) -> Vec<TestRecord> {
         record.timestamp = Some(now_ms);
     }
     records
+}
+
+fn incompressible(key: &str, bytes: usize) -> TestRecord {
+    TestRecord {
+        value: Some((0..bytes).map(|_| rand::random()).collect()),
+        ..TestRecord::new(key, "")
+    }
 }
 
 fn start_replay(file: &Path, arguments: &[&str]) -> Child {
@@ -237,10 +246,7 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
     // Equal records must not pass for each other when a replayed one lands at an old offset.
     let twin = TestRecord::new("twin", &"x".repeat(10_000));
     let packable = TestRecord::new("packable", &"x".repeat(700_000));
-    let too_large = TestRecord {
-        value: Some((0..700_000).map(|_| rand::random()).collect()),
-        ..TestRecord::new("too large", "")
-    };
+    let too_large = incompressible("too large", 700_000);
     let all = timed([records(1, 30), vec![packable, too_large], vec![twin; 400]].concat());
     produce(active, &topic, 0, &all[..10]).await;
     let daemon = ended_mirror(active, standby, &topic).await;
@@ -265,6 +271,7 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
     assert_eq!(counts(&rows[0]), json!([10, 5, 0]), "{rows:#?}");
     assert_eq!(counts(&rows[1]), json!([11, 0, 8]), "{rows:#?}");
     assert_fails_with(&rows[1], "raise max.message.bytes");
+    assert_eq!(rows[0]["delete_command"], Value::Null, "{rows:#?}");
     assert_eq!(contents(active, &topic, 0).await, expected[..31]);
     set_config(active, &topic, "max.message.bytes", "1000000").await;
 
@@ -287,6 +294,7 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
     assert!(is_fenced || overtaken.status.success(), "{overtaken:?}");
 
     assert_eq!(rows[1]["result"], "replayed", "{rows:#?}");
+    assert!(rows[0]["delete_command"].is_string(), "{rows:#?}");
     assert_eq!(contents(active, &topic, 0).await, expected);
 }
 
@@ -349,13 +357,21 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     // A client writes after the replay has looked at the keys, and before its batch arrives.
     let racer = Producer::new(&active.direct_bootstrap(), &ProducerOptions::default()).await;
     let delay = Action::DelayRequest(Duration::from_secs(4));
-    let replay = start_replay(&file, &["--all", "--yes"]);
+    let mut racing = start_replay(&file, &["--all", "--yes"]);
     let rule = Rule::on(ADD_PARTITIONS_TO_TXN, delay).once();
     active.proxy().add_and_meet(rule).await;
+    active
+        .proxy()
+        .add(Rule::on(END_TXN, Action::CutRequest).after(1));
     let raced = [TestRecord::new("raced", "new")];
     let offset = racer.produce(&topic, 0, &raced).await[0];
 
-    let row = rows_of(replay, 4).await.remove(0);
+    // The key is named while the commit that ends the task cannot pass.
+    let mut errors = BufReader::new(racing.stderr.as_mut().unwrap()).lines();
+    while !errors.next_line().await.unwrap().unwrap().contains("RACED") {}
+    active.proxy().clear();
+
+    let row = rows_of(racing, 4).await.remove(0);
     let counts = json!([row["sent"], row["superseded"], row["kept_keys"]]);
     assert_eq!(counts, json!([4, 4, 2]), "{row:#}");
     let named = json!([{"key": "\"raced\"", "partition": 0, "offset": offset}]);
@@ -372,12 +388,197 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     }
 }
 
-/// For `tests/run full`: the test writes 2 GB.
+/// For `tests/run full`: the tests go through several failovers, or write 2 GB.
 mod long {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+    use crate::failback::pairs::{start_pair, wait_standing_by};
+    use crate::support::operate::done;
     use crate::support::pairs::plain_pair;
+    use crate::support::proxy::Mode;
+
+    const INIT_PRODUCER_ID: i16 = 22;
+    const ALL: [&str; 2] = ["--all", "--yes"];
+    const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
+    const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
+
+    /// Starts the ended daemon of `mirror` while its source does not answer, and fails over.
+    async fn fail_over(daemon: &mut Daemon, mirror: &str, source: &KafkaCluster) {
+        source.proxy().set_mode_of_all(Mode::Refuse);
+        daemon.start_again();
+        let command = ["failover", "--mirror", mirror, "--all", "--yes", "--wait"];
+        done(daemon, &command).await;
+        source.proxy().set_mode_of_all(Mode::Pass);
+    }
+
+    /// Starts the ended daemon of the way back, which rescues the records of the old source.
+    async fn repair(daemon: &mut Daemon, active: &KafkaCluster, old: &KafkaCluster, topic: &str) {
+        daemon.start_again();
+        wait_in(daemon, topic, 0, "MIRRORING").await;
+        arrives(active, old, &[topic]).await;
+    }
+
+    /// Runs `replay --all` at a terminal, and types the answer.
+    async fn answer(file: &Path, answer: &str) -> std::process::Output {
+        const SCRIPT: &str = r#"
+import os, pty, subprocess, sys
+ours, theirs = pty.openpty()
+os.write(ours, sys.argv[1].encode() + b"\n")
+sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
+"#;
+        let mut command = Command::new("python3");
+        command.args(["-c", SCRIPT, answer, env!("CARGO_BIN_EXE_truemirror")]);
+        command.args(["replay", "--all", "--config"]).arg(file);
+        command.output().await.unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn records_that_a_disaster_takes_from_a_replay_stay_in_front_of_its_rest() {
+        let turn = proxied_pair().await;
+        let (a, b) = (turn.source, turn.destination);
+        let topic = unique("replay");
+        let compacted = [
+            ("cleanup.policy", "compact"),
+            ("min.compaction.lag.ms", "3600000"),
+        ];
+        a.create_topic(&topic, 1, 1, &compacted).await;
+        produce(a, &topic, 0, &[TestRecord::new("key", "common")]).await;
+        let (mut forth, mut back) = start_pair(a, b, &[&topic], RECREATE).await;
+        let file = forth.config_file();
+        arrives(a, b, &[&topic]).await;
+        wait_standing_by(&mut back).await;
+
+        end(&mut forth).await;
+        end(&mut back).await;
+        let lost = [
+            TestRecord::new("key", "first"),
+            incompressible("key", 20_000),
+            TestRecord::new("other", "old"),
+        ];
+        produce(a, &topic, 0, &lost).await;
+        let original = contents(a, &topic, 0).await;
+        fail_over(&mut forth, "test", a).await;
+        repair(&mut back, b, a, &topic).await;
+
+        // The second cluster dies with a record of a client and the first replayed record.
+        end(&mut back).await;
+        end(&mut forth).await;
+        produce(b, &topic, 0, &[TestRecord::new("other", "new")]).await;
+        set_config(b, &topic, "max.message.bytes", "10000").await;
+        assert_eq!(replay(&file, &ALL, 1).await[0]["sent"], 1);
+        let mut expected = contents(b, &topic, 0).await;
+        expected.push(original[2].clone());
+        fail_over(&mut back, "test-back", b).await;
+
+        let rows = replay(&file, &ALL, 1).await;
+        assert_fails_with(&rows[0], "let the mirror repair the topic");
+        repair(&mut forth, a, b, &topic).await;
+        let second = rescue_topics(b, &topic).await.remove(0);
+        let rows = replay(&file, &ALL, 1).await;
+        assert_fails_with(&rows[0], &format!("--topics {second}"));
+
+        replay(&file, &["--topics", &second, "--yes"], 0).await;
+        replay(&file, &ALL, 0).await;
+        assert_eq!(contents(a, &topic, 0).await, expected);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn records_that_are_lost_again_at_their_old_offsets_are_sent_again() {
+        let turn = proxied_pair().await;
+        let (a, b) = (turn.source, turn.destination);
+        let topic = unique("replay");
+        a.create_topic(&topic, 1, 1, &[]).await;
+        produce(a, &topic, 0, &records(1, 10)).await;
+        let (mut forth, mut back) = start_pair(a, b, &[&topic], RECREATE).await;
+        let file = forth.config_file();
+        arrives(a, b, &[&topic]).await;
+        wait_standing_by(&mut back).await;
+        end(&mut forth).await;
+        end(&mut back).await;
+
+        let first = format!("{topic}.diverged.20200101T000000Z");
+        a.create_topic(&first, 1, 1, &[]).await;
+        produce(a, &first, 0, &rescued(&timed(records(2, 10)), 10)).await;
+        assert_eq!(replay(&file, &ALL, 0).await[0]["sent"], 10);
+        let expected = contents(a, &topic, 0).await;
+
+        fail_over(&mut forth, "test", a).await;
+        repair(&mut back, b, a, &topic).await;
+        assert_eq!(replay(&file, &ALL, 0).await[1]["sent"], 10);
+        assert_eq!(contents(b, &topic, 0).await, expected);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_switch_during_a_call_fails_it_and_leaves_the_task() {
+        let turn = proxied_pair().await;
+        let (old, new) = (turn.source, turn.destination);
+
+        // The first request comes before the survey, and the second one after it.
+        for (held_request, sent) in [(INIT_PRODUCER_ID, 0), (ADD_PARTITIONS_TO_TXN, 5)] {
+            let topic = unique("replay");
+            old.create_topic(&topic, 1, 1, &[]).await;
+            produce(old, &topic, 0, &records(1, 10)).await;
+            let file = config(&old.bootstrap(), &new.bootstrap(), &[&topic], "");
+            let mut daemon = Daemon::start(&file);
+            let file = daemon.config_file();
+            wait_mirrored(&mut daemon, &topic, 0).await;
+            let rescue_topic = format!("{topic}.diverged.20200101T000000Z");
+            new.create_topic(&rescue_topic, 1, 1, &[]).await;
+            produce(new, &rescue_topic, 0, &rescued(&timed(records(2, 5)), 10)).await;
+
+            let overtaken = start_replay(&file, &ALL);
+            let rule = Rule::on(held_request, Action::CutRequest);
+            old.proxy().add_and_meet(rule).await;
+            done(&mut daemon, &SWITCH).await;
+            old.proxy().clear();
+
+            let row = rows_of(overtaken, 1).await.remove(0);
+            assert_fails_with(&row, "is not the active one any more");
+            assert_eq!(row["sent"], sent);
+            let rows = replay(&file, &["--all", "--dry-run"], 0).await;
+            assert_eq!(rows[0]["result"], "would-replay");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replay_goes_on_after_the_switch_of_a_prefix_mirror_if_the_operator_agrees() {
+        let turn = proxied_pair().await;
+        let (old, new) = (turn.source, turn.destination);
+        let topic = unique("replay");
+        let copy = format!("eu.{topic}");
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("min.compaction.lag.ms", "3600000"),
+            ("max.message.bytes", "10000"),
+        ];
+        old.create_topic(&topic, 1, 1, &configs).await;
+        produce(old, &topic, 0, &[TestRecord::new("key", "common")]).await;
+        let file = config(&old.bootstrap(), &new.bootstrap(), &[&topic], "");
+        let file = file.replace("[mirror.topics]", "[mirror.topics]\nprefix = \"eu.\"");
+        let mut daemon = Daemon::start(&file);
+        let file = daemon.config_file();
+        wait_in(&mut daemon, &copy, 0, "MIRRORING").await;
+
+        let rescue_topic = format!("{copy}.diverged.20200101T000000Z");
+        let lost = vec![
+            TestRecord::new("key", "first"),
+            incompressible("key", 20_000),
+        ];
+        new.create_topic(&rescue_topic, 1, 1, &[]).await;
+        produce(new, &rescue_topic, 0, &rescued(&timed(lost), 1)).await;
+        assert_eq!(replay(&file, &ALL, 1).await[0]["sent"], 1);
+        done(&mut daemon, &SWITCH).await;
+        set_config(new, &copy, "max.message.bytes", "1000000").await;
+
+        for (typed, exit_code, records) in [("no", 1, 2), ("yes", 0, 3)] {
+            let output = answer(&file, typed).await;
+            let asked = text(&output.stderr);
+            assert!(asked.contains("would send 1 record to eu."), "{output:?}");
+            assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
+            assert_eq!(contents(new, &copy, 0).await.len(), records);
+        }
+    }
 
     /// The peak of the resident memory of a running process, in KiB.
     fn peak_memory(pid: u32) -> Option<u64> {
