@@ -99,9 +99,9 @@ impl CommonRecords {
         })
     }
 
-    /// True if the newest turn copied the destination to the source, and was stopped before
-    /// `offset`. The source's cleaner may have removed the control record of this stop, or the
-    /// first records of its clients.
+    /// True if the newest turn copied the destination to the source, was stopped, and is not known
+    /// to have copied `offset`. The source's cleaner may have removed another record there: the
+    /// control record of this stop, a record of its clients, or one of a copy that differed.
     #[doc(hidden)]
     pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
         if !self.from_destination {
@@ -109,7 +109,7 @@ impl CommonRecords {
         }
 
         let log_end = self.fact.and_then(|fact| fact.history.log_end);
-        log_end.is_some_and(|end| offset >= self.below.max(end.saturating_sub(1)))
+        log_end.is_some() && offset >= self.below
     }
 
     /// The end of the destination's log when it was stopped, if that stop ended the newest turn.

@@ -312,6 +312,19 @@ fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
 }
 
 #[test]
+fn a_hole_in_a_copy_that_differed_at_its_stop_explains_no_record() {
+    let differed_from_one = round(Author::Reverse, 1, Some(9));
+    let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
+
+    assert_eq!(difference(differed_from_one, &[], &destination), Some(1));
+    // An equal record shows that the stop has copied the offsets in front of it.
+    assert_eq!(
+        difference(differed_from_one, &[record(2, "c")], &destination),
+        None
+    );
+}
+
+#[test]
 fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
     for (at_destination, lacking) in [
         (control(7, TRUEMIRROR), Some((7, Side::Destination))),
