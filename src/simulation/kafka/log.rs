@@ -26,6 +26,8 @@ pub(crate) struct Producer {
     window: Vec<BatchHeader>,
     /// The first offset of its open transaction.
     pub(crate) open_from: Option<i64>,
+    /// The log has lost the marker of the open transaction. Its coordinator has ended it long ago.
+    pub(crate) is_hanging: bool,
 }
 
 impl Producer {
@@ -421,7 +423,9 @@ impl Log {
             last_timestamp: -1,
             window: Vec::new(),
             open_from: None,
+            is_hanging: false,
         });
+        producer.is_hanging = false;
 
         if producer.epoch != header.producer_epoch {
             producer.epoch = header.producer_epoch;
@@ -479,13 +483,20 @@ impl Log {
         // transactions a second time.
         let mut aborted = std::mem::take(&mut self.aborted);
         aborted.retain(|(_, offsets)| offsets.end < end);
-        self.producers.clear();
+        let producers_before = std::mem::take(&mut self.producers);
         for (header, aborts) in std::mem::take(&mut self.appended) {
             if (self.start + 1..=end).contains(&header.end_offset()) {
                 self.remember(header, aborts);
             }
         }
         self.aborted = aborted;
+
+        for (id, producer) in &mut self.producers {
+            let goes_on = producers_before
+                .get(id)
+                .is_some_and(|before| before.open_from == producer.open_from && !before.is_hanging);
+            producer.is_hanging = producer.open_from.is_some() && !goes_on;
+        }
     }
 
     /// The highest offset up to `offset` at which the log of a follower can end.

@@ -1,5 +1,5 @@
-//! The transaction coordinator of the cluster. It knows a transaction from its first record on, and
-//! every broker responds for it.
+//! The transaction coordinator of the cluster. It knows a transaction from its first record to
+//! its first marker, and every broker responds for it.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,9 @@ impl State {
         for (name, topic) in &self.topics {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let producers = partition.log.producers().iter();
-                for (id, _) in producers.filter(|(_, known)| known.open_from.is_some()) {
+                let ongoing =
+                    producers.filter(|(_, known)| known.open_from.is_some() && !known.is_hanging);
+                for (id, _) in ongoing {
                     let added = TopicData::default()
                         .with_topic(text(name))
                         .with_partitions(vec![index]);
