@@ -294,6 +294,9 @@ impl Partition {
     }
 
     pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
+        // A partition that leaves MIRRORING no longer compares its ends with those of the source.
+        self.update_completeness();
+
         self.add_history(&mut write, cx);
         self.recorded.queue(write);
         effects.schedule(self.key(), PartitionAction::WriteState);

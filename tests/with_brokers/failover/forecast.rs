@@ -12,6 +12,7 @@ use crate::support::operate::{done, operate, text};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, produce, wait_in};
 
 /// Asks for a forecast of all topics.
@@ -63,6 +64,8 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     let mut daemon = Daemon::start(&config(&from, &to, &topics, extra));
     arrives(source, destination, &topics).await;
     wait_offset(destination, &group, behind, 20).await;
+    wait_mirrored(&mut daemon, behind, 0).await;
+    wait_mirrored(&mut daemon, behind, 1).await;
 
     // New records of a paused topic are not copied. The new offsets of its groups are not copied
     // either.
