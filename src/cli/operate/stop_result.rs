@@ -22,8 +22,9 @@ use super::server::{OperateError, Server, ServerArgs};
 pub(super) const DEAD_SOURCE: &str = "\
     WARNING: the source does not answer. The copy can lack its newest records, partitions and \
     topics, and can have a transaction in only some of its partitions. Groups repeat the work \
-    since their copied commits, and new groups have no offsets. Check the results of exactly-once \
-    applications.\n";
+    since their copied commits, and new groups have no offsets. If the copy lacks a new partition \
+    or topic, they do not repeat the work whose results were there. Check the results of \
+    exactly-once applications.\n";
 
 /// The coordinator records a result within seconds of the stop.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -20,6 +20,7 @@ const STEPS: u32 = 16;
 pub struct SourceStarts<T> {
     /// The oldest and lowest comes first.
     seen: VecDeque<SeenStart<T>>,
+    heard_at: Option<T>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,11 +33,21 @@ impl<T> Default for SourceStarts<T> {
     fn default() -> Self {
         Self {
             seen: VecDeque::new(),
+            heard_at: None,
         }
     }
 }
 
 impl<T: TimePoint> SourceStarts<T> {
+    /// Begins each delay anew if the source was silent for longer than `longest_silence` before
+    /// `heard_at`. The commits have not been copied during that time either.
+    pub fn note_answer(&mut self, heard_at: T, longest_silence: Duration) {
+        let before = self.heard_at.replace(heard_at);
+        if before.is_some_and(|before| before + longest_silence < heard_at) {
+            self.seen.clear();
+        }
+    }
+
     /// The source has answered at `heard_at`, and its log starts at `start`. Returns the highest
     /// start that it has had `delay` before.
     ///
@@ -84,6 +95,16 @@ mod tests {
         ] {
             let found = starts.delayed(start, Duration::from_secs(heard_at), DELAY);
             assert_eq!(found, due, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_source_that_returns_gets_the_whole_delay_again() {
+        let mut starts = SourceStarts::default();
+        for (heard_at, due) in [(0, None), (200, None), (240, None), (280, Some(10))] {
+            let heard_at = Duration::from_secs(heard_at);
+            starts.note_answer(heard_at, DELAY / 2);
+            assert_eq!(starts.delayed(10, heard_at, DELAY), due, "{heard_at:?}");
         }
     }
 

@@ -12,9 +12,8 @@ use truemirror_domain::state_topic::switch::SwitchStep;
 use super::Partition;
 use crate::context::Context;
 
-/// A trim waits at most this long for the next round of groups, so that a long interval does not
-/// fill the destination's disks.
-const LONGEST_ROUND_WAIT: Duration = Duration::from_secs(120);
+/// A source is silent if a fetch is overdue by this time.
+const OVERDUE: Duration = Duration::from_secs(5);
 
 /// How long after the source the copy of a topic loses its first records.
 fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
@@ -24,7 +23,7 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
     }
 
     // One round finds the commit in front of the deletion, and a later round writes it.
-    let for_rounds = groups.interval.saturating_mul(2).min(LONGEST_ROUND_WAIT);
+    let for_rounds = groups.interval.saturating_mul(2);
 
     // A new group gets a record in its first round, so its topic has the whole delay in time.
     if cx.parts.states.model().has_commits(&cx.name, topic) {
@@ -82,6 +81,8 @@ impl Partition {
         let start = self.logs.source_start?;
         let delay = trim_delay(&self.name.topic, cx);
         let heard_at = self.source.responded_at();
+        let longest_silence = cx.parts.config.fetch.max_wait.saturating_add(OVERDUE);
+        self.source_starts.note_answer(heard_at, longest_silence);
         let delayed = self.source_starts.delayed(start, heard_at, delay);
 
         // The fillers of a gap never wait. The operator hears of the missing records in any case.
@@ -89,8 +90,8 @@ impl Partition {
         delayed.max(gap_end)
     }
 
-    /// True once a switch has found the source quiet, and all of its records copied. No commit waits
-    /// then, so no group needs a record that the source has removed.
+    /// True once a switch has found the source quiet, and all of its records copied. The copies then
+    /// have the results of all purged input, so no group needs that input again.
     fn is_switching(&self, cx: &Context) -> bool {
         let switch = cx.parts.states.model().switch(&cx.name);
         switch.is_some_and(|switch| {

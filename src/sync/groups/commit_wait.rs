@@ -36,7 +36,7 @@ const LAST_ROUND_WAIT: Duration = Duration::from_secs(2);
 /// The first pause before the ends of the copies are read again. Each further one is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
-/// The commits of a round that are ahead of the destination.
+/// The commits of a round that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum News {
     None,
@@ -95,8 +95,12 @@ impl CommitWait {
             return;
         }
         self.busy.note_success(scope);
+        self.forget_unseen(scope);
+    }
 
-        // A periodic round leaves out the topics of a stop, whose last round needs their commits.
+    /// Forgets the commits that a periodic round for all groups has not found again.
+    pub(super) fn forget_unseen(&mut self, scope: &Scope) {
+        // Such a round leaves out the topics of a stop, whose last round needs their commits.
         if matches!(scope, Scope::All) {
             let is_of_stop = |name: &TopicPartition| {
                 let state = self.states.get(name);
@@ -153,6 +157,12 @@ impl CommitWait {
         }
         self.marks.retain(|name| self.states.contains_key(name));
 
+        // Clients wait for a stop or a switch, so it reads no log for the commits of other topics.
+        let is_urgent = matches!(scope, Scope::Stopped(_) | Scope::Switching(_));
+        if is_urgent && news == News::None {
+            return;
+        }
+
         if !self.limit.is_zero() && !self.marks.is_empty() {
             let is_complete = self.read_logs(context, scope, read_at).await;
             if !is_complete && matches!(scope, Scope::Stopped(_)) {
@@ -162,7 +172,7 @@ impl CommitWait {
 
         // A partition is released only for commits that the source has just shown. A dead source
         // would otherwise make every partition overdue.
-        if news != News::None && self.commits.oldest().next().is_some() {
+        if news != News::None {
             self.release(context, scope);
         }
     }
@@ -184,7 +194,6 @@ impl CommitWait {
                 if !is_ahead(commit, current.and_then(|current| current.get(name))) {
                     continue;
                 }
-                news = news.max(News::KnownCommits);
 
                 let queue = self.commits.queue(group, name);
                 queue.see(commit.offset, read_at);
@@ -196,6 +205,8 @@ impl CommitWait {
                 if takes_new_commits && queue.push(read) {
                     news = News::NewCommits;
                     self.busy.note_commit(group, read_at);
+                } else if queue.has_waiting() {
+                    news = news.max(News::KnownCommits);
                 }
             }
         }

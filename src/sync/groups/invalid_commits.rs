@@ -1,5 +1,5 @@
-//! At a stop, moves copied groups without a valid commit to the start of the log. The start of a
-//! copy follows the source at once, and commits follow in rounds. Must not need the source.
+//! At a stop, moves copied groups without a valid commit to the start of the log. A trim can have
+//! overtaken a commit since the last round. Must not need the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

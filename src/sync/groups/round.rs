@@ -12,6 +12,7 @@ use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::state_topic::group_records::{
     GroupKey, OffsetsByPartition, all_commits, commits_key,
 };
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::tools::in_prose;
 
@@ -51,6 +52,8 @@ pub(super) struct OffsetCopy {
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     pub(super) shares: BTreeSet<Arc<str>>,
+    /// See [`RoundStats::has_uncopied_commits`]. The age of these commits is unknown.
+    has_uncopied_commits: bool,
     logged_others: bool,
 }
 
@@ -69,6 +72,7 @@ impl OffsetCopy {
             started_at: Instant::now(),
             swept_at: Instant::now(),
             shares: BTreeSet::new(),
+            has_uncopied_commits: false,
             logged_others: false,
         }
     }
@@ -233,7 +237,12 @@ impl OffsetCopy {
             self.context.jobs.show_repeats(Some(stats.repeats));
         }
         self.commit_wait.end_round(scope, stats);
-        self.context.jobs.show_commit_age(self.commit_wait.age());
+        if is_periodic {
+            self.has_uncopied_commits = stats.has_uncopied_commits;
+        }
+        let age = self.commit_wait.age();
+        let known_age = if self.has_uncopied_commits { None } else { age };
+        self.context.jobs.show_commit_age(known_age);
         Ok(true)
     }
 
@@ -247,9 +256,8 @@ impl OffsetCopy {
         self.commit_wait
             .update(&self.context, scope, &no_commits, &BTreeMap::new(), stats)
             .await;
-        self.commit_wait.record(&self.context).await?;
-        self.commit_wait.end_round(scope, stats);
-        Ok(())
+        self.commit_wait.forget_unseen(scope);
+        self.commit_wait.record(&self.context).await
     }
 
     /// Compares the commits `at_source` with those at the destination, and writes the ones that need
@@ -425,6 +433,11 @@ impl OffsetCopy {
         self.carrier.sort_out(&self.context, &mut responses).await;
 
         let copied: HashSet<_> = copies.keys().collect();
+        let model = self.context.states.model();
+        let mirrored = model.pick_topics(&self.context.mirror, |topic| {
+            (topic.desired != DesiredState::Stopped).then_some(())
+        });
+
         let mut at_source = OffsetsByGroup::new();
         for (broker, response) in responses {
             let response = match response {
@@ -451,7 +464,11 @@ impl OffsetCopy {
 
                 // A group without finished commits may be about to commit in these topics.
                 let is_new = offsets.is_empty();
-                offsets.retain(|name, _| copied.contains(name));
+                offsets.retain(|name, _| {
+                    let is_copied = copied.contains(name);
+                    stats.has_uncopied_commits |= !is_copied && mirrored.contains_key(&name.topic);
+                    is_copied
+                });
                 let reads_copied_topics = !offsets.is_empty();
 
                 if (is_new || reads_copied_topics) && response.open.contains(&group) {

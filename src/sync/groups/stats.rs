@@ -32,6 +32,8 @@ pub(super) struct RoundStats {
     pub(super) ahead: u64,
     /// Offsets that groups have read since the last round.
     pub(super) repeats: i64,
+    /// A group has a commit in a mirrored partition that the round leaves out, such as a PAUSED one.
+    pub(super) has_uncopied_commits: bool,
     pub(super) failed: u64,
     /// The groups for which a right on the group or on a topic is missing.
     pub(super) denied: BTreeSet<Arc<str>>,

@@ -50,6 +50,10 @@ impl CommitQueue {
         self.waiting.retain(|read| read.commit.offset <= offset);
     }
 
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Adds a commit. Returns false if an earlier round has read it already.
     pub(super) fn push(&mut self, mut read: ReadCommit) -> bool {
         let newest = self.waiting.back().map(|newest| &newest.commit);

@@ -8,7 +8,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::ends::ends;
 use crate::support::groups::{commit, offset, wait_offset};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::operate::{done, operate, text};
+use crate::support::operate::{done, operate, text, topic_command};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::steps::{arrives, produce, restart, restart_without_source, trim};
@@ -218,4 +218,13 @@ async fn a_busy_group_is_copied_between_the_rounds_for_all_groups() {
 
     let status = text(&operate(&mut billing.daemon, &["status"]).await.stdout);
     assert!(status.contains("\nCommits   are up to "), "{status}");
+
+    // The commits in a paused topic stay behind, by an unknown time.
+    topic_command(&mut billing.daemon, "pause", &billing.orders).await;
+    poll_until("the age is unknown", async || {
+        let status = text(&operate(&mut billing.daemon, &["status"]).await.stdout);
+        let is_unknown = status.contains("\nCommits   have an unknown age");
+        is_unknown.then_some(()).ok_or(status)
+    })
+    .await;
 }
