@@ -22,9 +22,9 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError, logs};
+use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError, Logs};
 
-use self::originals::Originals;
+use self::originals::{LogsByCopy, Originals};
 use super::commit::commit;
 use super::commit_wait::CommitWait;
 use super::idle::IdleGroups;
@@ -174,9 +174,13 @@ impl Carrier {
 
         let mut pending = self.pending(&in_copies, &at_destination, &carried);
         leave_out_active(context, &mut pending, &at_destination, &mut own_stats).await;
-        let mut commits = self
-            .choose_commits(context, pending, &at_destination, &mut own_stats)
+
+        let copies = pending.values().flat_map(Offsets::keys).cloned().collect();
+        let equal_logs = self
+            .originals
+            .equal_logs(context, &self.opposite, copies, &mut own_stats)
             .await;
+        let mut commits = self.choose_commits(pending, &equal_logs, &at_destination);
 
         if own_stats.failed == 0 && own_stats.denied.is_empty() {
             let settled = in_copies.iter();
@@ -189,7 +193,8 @@ impl Carrier {
         commit_wait
             .update(context, scope, &commits, &at_destination, stats)
             .await;
-        hold_back(context, commit_wait, &mut commits, &at_destination, stats).await;
+        let logs = self.originals.logs_of_originals(equal_logs);
+        hold_back(commit_wait, &mut commits, &at_destination, &logs, stats);
         commit_wait.record(context).await?;
 
         let changes = record_changes(&carried, &commits, &at_destination);
@@ -248,20 +253,12 @@ impl Carrier {
     }
 
     /// The commits in the originals, for the `pending` commits in their copies.
-    async fn choose_commits(
-        &mut self,
-        context: &MirrorContext,
+    fn choose_commits(
+        &self,
         pending: OffsetsByGroup,
+        equal_logs: &LogsByCopy,
         at_destination: &DestinationGroups,
-        stats: &mut RoundStats,
     ) -> OffsetsByGroup {
-        let copies: BTreeSet<TopicPartition> =
-            pending.values().flat_map(Offsets::keys).cloned().collect();
-        let equal_logs = self
-            .originals
-            .equal_logs(context, &self.opposite, copies, stats)
-            .await;
-
         let mut commits = OffsetsByGroup::new();
         for (group, offsets) in pending {
             for (name, committed) in offsets {
@@ -323,25 +320,18 @@ impl Carrier {
 }
 
 /// Replaces the commits that must wait, and drops those that the destination has then.
-async fn hold_back(
-    context: &MirrorContext,
+fn hold_back(
     commit_wait: &mut CommitWait,
     commits: &mut OffsetsByGroup,
     at_destination: &DestinationGroups,
+    logs: &Logs,
     stats: &mut RoundStats,
 ) {
-    let names: BTreeSet<_> = commits.values().flat_map(Offsets::keys).cloned().collect();
-    let (logs, _) = logs(&context.destination, names.clone(), context.request_timeout).await;
-    if let Some(name) = names.iter().find(|name| !logs.contains_key(*name)) {
-        stats.note_retriable(format!("the destination gives no start of {name}"));
-    }
-
     commits.retain(|group, offsets| {
         let Some(current) = at_destination.get(group).map(|current| &current.offsets) else {
             return false;
         };
-        offsets.retain(|name, _| logs.contains_key(name));
-        commit_wait.hold_back(group, offsets, current, &logs, stats);
+        commit_wait.hold_back(group, offsets, current, logs, stats);
         offsets.retain(|name, commit| current.get(name) != Some(commit));
         !offsets.is_empty()
     });

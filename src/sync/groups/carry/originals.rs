@@ -10,7 +10,7 @@ use truemirror_domain::groups::carried::{CopyAndOriginal, Hindrance, original_na
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Metadata, Topics};
-use truemirror_kafka::consumer_groups::offsets::logs;
+use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::groups::offsets::{Offsets, OffsetsByGroup};
@@ -47,6 +47,13 @@ impl Originals {
     pub(super) fn of(&self, copy: &TopicPartition) -> Option<TopicPartition> {
         let original = self.by_copy.get(&copy.topic)?;
         Some(TopicPartition::of(&original.name, copy.partition))
+    }
+
+    /// The same logs by the names of the originals.
+    pub(super) fn logs_of_originals(&self, logs: LogsByCopy) -> Logs {
+        logs.into_iter()
+            .filter_map(|(copy, logs)| Some((self.of(&copy)?, logs.original)))
+            .collect()
     }
 
     /// The name for a grant on the original of a copy.
