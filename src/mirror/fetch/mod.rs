@@ -383,7 +383,7 @@ impl Fetchers {
             Ok(outcome) => {
                 metrics.fetch_requests.with_label_values(&[&*cx.name]).inc();
                 self.rate_limit.count(outcome.record_bytes);
-                note_contact(&outcome, &requested, partitions, cx, effects);
+                note_contact(&outcome, &requested, took, partitions, cx, effects);
                 Some(Records {
                     key,
                     is_poll,
@@ -499,6 +499,7 @@ impl Fetchers {
 fn note_contact(
     outcome: &FetchOutcome,
     requested: &[Requested],
+    took: Duration,
     partitions: &mut Partitions,
     cx: &Context,
     effects: &mut Effects,
@@ -524,12 +525,13 @@ fn note_contact(
     let refused = names_where(|fetched| !fetched.error_code.is_none());
     let diverged = names_where(|fetched| fetched.diverging.is_some());
     let now = Instant::now();
+    // The broker holds a fetch for at most `max_wait`.
+    let delay = took.saturating_sub(cx.parts.config.fetch.max_wait);
     for entry in requested {
         if let Some(partition) = partitions.get_mut(entry.key)
             && !refused.contains(partition.name())
         {
-            partition.source_mut().responded(now);
-            partition.source_mut().set_listed_ends(None);
+            partition.source_mut().fetched(now, delay);
             // The request had the epoch of our last record. A leader without this record would have
             // responded that the logs diverge.
             if !diverged.contains(partition.name()) && partition.source_mut().confirm(entry.epoch) {

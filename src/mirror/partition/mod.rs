@@ -568,9 +568,8 @@ impl Partition {
             && let Some(source) = self.logs.source_ends
             && let Some(copied) = self.logs.destination_high_watermark
         {
-            let heard_at = self.source.responded_at();
             self.completeness
-                .look(heard_at, source.high_watermark, copied);
+                .look(self.source.ends_at(), source.high_watermark, copied);
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct SourceLeader {
     is_delayed: bool,
     /// The last response to a fetch of the partition, or to a request of its stop.
     responded_at: Instant,
+    /// When the leader had the ends of its last response to a fetch.
+    ends_at: Instant,
     /// The ends of the log, if they were read after the last fetch.
     listed_ends: Option<SourceEnds>,
 }
@@ -32,6 +34,7 @@ impl SourceLeader {
             unconfirmed_since: None,
             is_delayed: false,
             responded_at: Instant::now(),
+            ends_at: Instant::now(),
             listed_ends: None,
         }
     }
@@ -58,6 +61,10 @@ impl SourceLeader {
 
     pub(crate) fn responded_at(&self) -> Instant {
         self.responded_at
+    }
+
+    pub(super) fn ends_at(&self) -> Instant {
+        self.ends_at
     }
 
     /// True if the source has not responded for longer than a fetch waits.
@@ -94,6 +101,13 @@ impl SourceLeader {
 
     pub(crate) fn responded(&mut self, now: Instant) {
         self.responded_at = now;
+    }
+
+    /// A fetch has returned now. The network may have held its response for `delay`.
+    pub(crate) fn fetched(&mut self, now: Instant, delay: Duration) {
+        self.responded_at = now;
+        self.ends_at = now.checked_sub(delay).unwrap_or(self.ends_at);
+        self.listed_ends = None;
     }
 
     pub(super) fn listed_ends(&self) -> Option<SourceEnds> {
