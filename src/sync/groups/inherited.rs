@@ -469,9 +469,10 @@ fn is_settled(
 
         is_settled = false;
         if refuses_for_members(code) {
-            let message =
-                format!("{what} while it has members: stop its consumers at the destination");
-            stats.note_lasting(message);
+            stats.note_members(format!(
+                "{what} while it has members: stop its consumers at the destination, and wait \
+                 for their session timeout"
+            ));
         } else {
             stats.of_group(&context.destination, group, &what, code);
         }

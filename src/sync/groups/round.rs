@@ -134,7 +134,7 @@ impl OffsetCopy {
             return Err(RoundError::Passing(reason.to_string()));
         }
 
-        stats.outcome()?;
+        stats.outcome_of_switch()?;
         let deferred = stats.deferred.map(RoundError::Passing);
         deferred.map_or(Ok(()), Err)
     }

@@ -39,14 +39,33 @@ pub(super) struct RoundStats {
     pub(super) denied: BTreeSet<Arc<str>>,
     /// Why a commit waits for a later round, without an error.
     pub(super) deferred: Option<String>,
-    /// The first error that is not retriable, or else the first error.
+    /// The first of the errors that last longest.
     failure: Option<Failure>,
 }
 
 #[derive(Debug)]
 struct Failure {
     message: String,
-    is_retriable: bool,
+    end: FailureEnd,
+}
+
+/// What ends an error. A later variant lasts longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum FailureEnd {
+    Retry,
+    /// The members of a group leave, or the sessions of dead members time out.
+    MembersLeave,
+    Operator,
+}
+
+impl FailureEnd {
+    fn of(code: ErrorCode) -> Self {
+        if is_retriable_group_error(code) {
+            Self::Retry
+        } else {
+            Self::Operator
+        }
+    }
 }
 
 impl RoundStats {
@@ -74,7 +93,7 @@ impl RoundStats {
         };
         self.note(Failure {
             message: format!("{what}: {code}{remedy}"),
-            is_retriable: is_retriable_group_error(code),
+            end: FailureEnd::of(code),
         });
     }
 
@@ -118,7 +137,7 @@ impl RoundStats {
     pub(super) fn note_retriable(&mut self, message: String) {
         self.note(Failure {
             message,
-            is_retriable: true,
+            end: FailureEnd::Retry,
         });
     }
 
@@ -126,15 +145,22 @@ impl RoundStats {
     pub(super) fn note_lasting(&mut self, message: String) {
         self.note(Failure {
             message,
-            is_retriable: false,
+            end: FailureEnd::Operator,
         });
     }
 
-    /// Counts an error. An error that is not retriable is more important.
+    /// Counts an error that stays while a group has members at the destination.
+    pub(super) fn note_members(&mut self, message: String) {
+        self.note(Failure {
+            message,
+            end: FailureEnd::MembersLeave,
+        });
+    }
+
     fn note(&mut self, failure: Failure) {
         self.failed += 1;
         let earlier = self.failure.as_ref();
-        if earlier.is_none_or(|earlier| earlier.is_retriable && !failure.is_retriable) {
+        if earlier.is_none_or(|earlier| earlier.end < failure.end) {
             self.failure = Some(failure);
         }
     }
@@ -145,7 +171,7 @@ impl RoundStats {
         if let GroupCallError::Refused { api, code } = error {
             return self.note(Failure {
                 message: format!("{what}: {api}: {code}"),
-                is_retriable: is_retriable_group_error(*code),
+                end: FailureEnd::of(*code),
             });
         }
         self.without_response(what, error);
@@ -162,13 +188,42 @@ impl RoundStats {
 
     /// The outcome of the round.
     pub(super) fn outcome(&self) -> Result<(), RoundError> {
+        self.outcome_if_awaited(FailureEnd::Retry)
+    }
+
+    /// A switch waits for members: a cluster that returns from a disaster still lists its dead
+    /// consumers until their sessions time out.
+    pub(super) fn outcome_of_switch(&self) -> Result<(), RoundError> {
+        self.outcome_if_awaited(FailureEnd::MembersLeave)
+    }
+
+    fn outcome_if_awaited(&self, awaited: FailureEnd) -> Result<(), RoundError> {
         match &self.failure {
-            Some(failure) if failure.is_retriable => {
+            Some(failure) if failure.end <= awaited => {
                 Err(RoundError::Passing(failure.message.clone()))
             }
             Some(failure) => Err(RoundError::Failed(failure.message.clone())),
             None if self.failed > 0 => Err(RoundError::Unreached("groups or logs".to_owned())),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_an_error_of_the_job_for_which_a_switch_waits() {
+        let mut stats = RoundStats::default();
+        stats.note_retriable("loading".to_owned());
+        stats.note_members("members".to_owned());
+        assert!(matches!(stats.outcome(), Err(RoundError::Failed(text)) if text == "members"));
+        let of_switch = stats.outcome_of_switch();
+        assert!(matches!(of_switch, Err(RoundError::Passing(text)) if text == "members"));
+
+        stats.note_lasting("denied".to_owned());
+        let of_switch = stats.outcome_of_switch();
+        assert!(matches!(of_switch, Err(RoundError::Failed(text)) if text == "denied"));
     }
 }
