@@ -42,6 +42,20 @@ pub fn at_offset(mut batch: Vec<u8>, base_offset: i64) -> Vec<u8> {
     batch
 }
 
+/// A request with acks=all for one batch.
+pub fn produce_request(topic: &str, partition: i32, batch: Vec<u8>) -> ProduceRequest {
+    let data = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(Bytes::from(at_offset(batch, 0))));
+    let topic_data = TopicProduceData::default()
+        .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partition_data(vec![data]);
+    ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(10_000)
+        .with_topic_data(vec![topic_data])
+}
+
 /// Writes one batch as it is (base offset 0) to the leader of a partition, and returns the offset
 /// it got, or the broker's error code. A broker shows itself as the leader a moment before it is
 /// one, and refuses until then: such refusals, after which nothing is written, are waited out, as
@@ -55,16 +69,7 @@ pub async fn produce_raw(
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     const LEADER_NOT_AVAILABLE: i16 = 5;
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-    let data = PartitionProduceData::default()
-        .with_index(partition)
-        .with_records(Some(Bytes::from(at_offset(batch, 0))));
-    let topic_data = TopicProduceData::default()
-        .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
-        .with_partition_data(vec![data]);
-    let request = ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(10_000)
-        .with_topic_data(vec![topic_data]);
+    let request = produce_request(topic, partition, batch);
     poll_until("the leader takes a batch", async || {
         let leader = cluster.leader_of(topic, partition).await;
         let address = cluster.internal_address(leader);

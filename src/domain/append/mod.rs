@@ -47,7 +47,9 @@
 //!   fences everything earlier.
 //! - Fillers are sent only when all offsets in front of them are replicated. With acks=1 a leader
 //!   can lose acknowledged records and lead again, and a filler that has waited meanwhile would
-//!   take their offsets.
+//!   take their offsets. Likewise a batch is sent only when the fillers in front of it are
+//!   replicated: its sequence also fits a log that has lost them. `model/overlap.rs` shows that no
+//!   check can replace either wait.
 //! - Only the log end tells how many fillers were applied: the broker gives one result for several,
 //!   which can hide a refusal. A single filler behind the fence is the exception. Its success means
 //!   that it is replicated, and no second one was sent.

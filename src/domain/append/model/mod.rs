@@ -3,10 +3,10 @@
 //! that a real broker would not tell.
 //!
 //! The model has the window of five batches for each producer, unknown and expired producers,
-//! epochs, control batches without sequence, transient refusals, elections that lose the tail above
-//! the high watermark, also unnoticed by the writer, lost connections, killed processes whose
-//! requests arrive late, two writers at once, a foreign writer, and a log start that rises. Writers
-//! join and cut the source's batches at random.
+//! epochs, control batches without sequence, transient refusals, too few in-sync replicas,
+//! elections that lose the tail above the high watermark, also unnoticed by the writer, lost
+//! connections, killed processes whose requests arrive late, two writers at once, a foreign writer,
+//! and a log start that rises. Writers join and cut the source's batches at random.
 //!
 //! No schedule has these combinations:
 //! - holes with several writers, or with requests that arrive late after an election: fillers have
@@ -14,60 +14,30 @@
 //! - holes with a foreign writer or a refused batch;
 //! - a foreign writer with several writers or a refused batch;
 //! - old records with late requests, several writers, a foreign writer or a refused batch;
-//! - a leader that is elected again with any other option than holes and deletions.
+//! - a leader that is elected again with any other option than holes, deletions and too few
+//!   in-sync replicas.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
 
-use std::collections::{HashMap, VecDeque};
+mod log;
+mod overlap;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use self::log::{Content, INVALID_PRODUCER_EPOCH, Log};
 use super::*;
 use crate::rng::Rng;
 
 const OURS: ProducerId = ProducerId(1 << 62);
-const FOREIGN: ProducerId = ProducerId(-1);
+const NOT_ENOUGH_REPLICAS: i16 = 19;
+const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
+const REQUEST_TIMED_OUT: i16 = 7;
 const NOW: i64 = 1_700_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 /// The schedules for each set of faults.
 const SCHEDULES_EACH: u64 = 10_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Content {
-    /// The source's record of this offset.
-    Record(i64),
-    /// A control batch.
-    Filler,
-    Foreign,
-}
-
-#[derive(Clone, Debug)]
-struct LogBatch {
-    base: i64,
-    content: Vec<Content>,
-    producer: ProducerId,
-    epoch: i16,
-    /// First and last sequence; `None` for control batches.
-    sequences: Option<(i32, i32)>,
-    /// The largest record timestamp, or when the control batch was written.
-    timestamp: i64,
-}
-
-impl LogBatch {
-    fn end(&self) -> i64 {
-        self.base + self.content.len() as i64
-    }
-}
-
-#[derive(Clone, Debug)]
-struct Entry {
-    epoch: i16,
-    last: Option<i32>,
-    /// Sequence range and base offset of the last five batches.
-    window: VecDeque<(i32, i32, i64)>,
-    /// The largest record timestamp of the last batch. The broker forgets the producer by it.
-    last_timestamp: i64,
-}
 
 #[derive(Clone, Debug)]
 enum Request {
@@ -76,7 +46,7 @@ enum Request {
         send: Send,
     },
     Fillers {
-        epoch: i16,
+        epoch: ProducerEpoch,
         left: i64,
         refused: bool,
         single: bool,
@@ -128,6 +98,8 @@ struct Faults {
     returning_leaders: bool,
     /// Writers delete the replicated records.
     deletions: bool,
+    /// At times the partition has fewer in-sync replicas than `min.insync.replicas`.
+    shrinking_isr: bool,
 }
 
 struct World {
@@ -139,17 +111,12 @@ struct World {
     cuts: Vec<(i64, i64)>,
     now: i64,
     poison: Option<i64>,
-    /// Also the deleted batches.
-    log: Vec<LogBatch>,
-    log_start: i64,
-    high_watermark: i64,
-    leader_epoch: i32,
-    producers: HashMap<ProducerId, Entry>,
+    log: Log,
+    /// The leader takes only batches with acks=1, and its high watermark stands still.
+    has_too_few_replicas: bool,
     connections: Vec<Connection>,
     writers: Vec<Writer>,
     foreign_at: Option<i64>,
-    /// The log has grown since it was last looked at.
-    grown: bool,
     /// The log has differed from the source. An election may have removed the difference, but the
     /// writer that saw it has failed.
     differed: bool,
@@ -176,15 +143,11 @@ impl World {
             cuts,
             now: NOW,
             poison,
-            log: Vec::new(),
-            log_start: 0,
-            high_watermark: 0,
-            leader_epoch: 0,
-            producers: HashMap::new(),
+            log: Log::default(),
+            has_too_few_replicas: false,
             connections: Vec::new(),
             writers: Vec::new(),
             foreign_at: None,
-            grown: false,
             differed: false,
         };
         for index in 0..faults.writers {
@@ -218,10 +181,6 @@ impl World {
         self.connections.len() - 1
     }
 
-    fn end(&self) -> i64 {
-        self.log.last().map_or(0, LogBatch::end)
-    }
-
     fn source_end(&self) -> i64 {
         self.source.len() as i64
     }
@@ -238,119 +197,24 @@ impl World {
     /// The first offset at which the log differs from the source.
     fn first_difference(&self) -> Option<i64> {
         self.log
-            .iter()
-            .flat_map(|batch| {
-                batch
-                    .content
-                    .iter()
-                    .enumerate()
-                    .map(|(i, content)| (batch.base + i as i64, *content))
-            })
+            .contents()
             .find(|(offset, content)| self.expected(*offset) != Some(*content))
             .map(|(offset, _)| offset)
     }
 
     // ---- the broker
 
-    fn push(
-        &mut self,
-        content: Vec<Content>,
-        producer: ProducerId,
-        epoch: i16,
-        sequences: Option<(i32, i32)>,
-        timestamp: i64,
-    ) -> i64 {
-        let base = self.end();
-        let batch = LogBatch {
-            base,
-            content,
-            producer,
-            epoch,
-            sequences,
-            timestamp,
-        };
-        if producer != FOREIGN {
-            Self::remember(&mut self.producers, &batch);
-        }
-        self.log.push(batch);
-        self.grown = true;
-        base
-    }
-
-    fn remember(producers: &mut HashMap<ProducerId, Entry>, batch: &LogBatch) {
-        let entry = producers.entry(batch.producer).or_insert(Entry {
-            epoch: -1,
-            last: None,
-            window: VecDeque::new(),
-            last_timestamp: 0,
-        });
-        if entry.epoch != batch.epoch {
-            *entry = Entry {
-                epoch: batch.epoch,
-                last: None,
-                window: VecDeque::new(),
-                last_timestamp: 0,
-            };
-        }
-        entry.last_timestamp = batch.timestamp;
-        if let Some((first, last)) = batch.sequences {
-            entry.last = Some(last);
-            entry.window.push_back((first, last, batch.base));
-            if entry.window.len() > 5 {
-                entry.window.pop_front();
-            }
-        }
-    }
-
-    /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the
-    /// duplicate window included.
     fn produce(&mut self, span: Span, send: Send) -> Response {
-        let first = send.base_sequence.0;
-        let count = span.count();
-        let last = send.base_sequence.plus(count - 1).0;
-        let epoch = send.producer_epoch.0;
         if self
             .poison
             .is_some_and(|at| span.first_offset <= at && at < span.end_offset)
         {
             return Response::Refused(87);
         }
-        if self.rng.chance(4) {
-            return Response::Transient(19);
+        if self.rng.chance(4) || (send.acks_all && self.has_too_few_replicas) {
+            return Response::Transient(NOT_ENOUGH_REPLICAS);
         }
-        if let Some(entry) = self.producers.get(&OURS) {
-            if entry.epoch == epoch
-                && let Some(old) = entry
-                    .window
-                    .iter()
-                    .find(|(f, l, _)| (*f, *l) == (first, last))
-            {
-                return Response::Appended {
-                    base_offset: old.2,
-                    repeated: true,
-                };
-            }
-            if epoch < entry.epoch {
-                return Response::Transient(47);
-            }
-            let follows = match entry.last {
-                _ if epoch > entry.epoch => first == 0,
-                None => first == 0,
-                Some(last) => first == Sequence(last).plus(1).0,
-            };
-            if !follows {
-                return Response::Transient(45);
-            }
-        }
-        let content = (span.first_offset..span.end_offset)
-            .map(Content::Record)
-            .collect();
-        let sequences = Some((first, last));
-        let base_offset = self.push(content, OURS, epoch, sequences, span.max_timestamp);
-        Response::Appended {
-            base_offset,
-            repeated: false,
-        }
+        self.log.produce(span, send)
     }
 
     fn handle_request(&mut self, at: usize) {
@@ -362,7 +226,7 @@ impl World {
                 let answer = self.produce(span, send);
                 let response = PendingResponse::Produce(span.first_offset, answer);
                 if send.acks_all && matches!(answer, Response::Appended { .. }) {
-                    let until = self.end();
+                    let until = self.log.end();
                     self.connections[at]
                         .requests
                         .push_front(Request::Replicating {
@@ -380,11 +244,10 @@ impl World {
                 single,
             } => {
                 // One marker at a time: other connections get in between.
-                let entry_epoch = self.producers.get(&OURS).map_or(-1, |entry| entry.epoch);
-                let refused = refused || epoch < entry_epoch || self.rng.chance(2);
-                if !refused {
-                    self.push(vec![Content::Filler], OURS, epoch, None, self.now);
-                }
+                let refused = refused
+                    || self.has_too_few_replicas
+                    || self.rng.chance(2)
+                    || !self.log.write_filler(epoch, self.now);
                 if left > 1 {
                     self.connections[at].requests.push_front(Request::Fillers {
                         epoch,
@@ -397,27 +260,32 @@ impl World {
                 // One result for all: a refusal may be hidden behind a success, but not where there
                 // was one only.
                 let answer = if refused && (single || self.rng.chance(50)) {
-                    FillResponse::Error(47)
+                    FillResponse::Error(INVALID_PRODUCER_EPOCH)
                 } else {
                     FillResponse::Written
                 };
-                let until = if refused { 0 } else { self.end() };
+                let until = if refused { 0 } else { self.log.end() };
                 let answer = PendingResponse::Fillers(answer);
                 self.connections[at]
                     .requests
                     .push_front(Request::Replicating { until, answer });
             }
-            Request::Replicating { until, answer } if self.high_watermark >= until => {
+            Request::Replicating { until, answer } if self.log.high_watermark >= until => {
                 self.connections[at].responses.push_back(answer);
             }
             Request::Replicating { until, answer } => {
                 if self.rng.chance(10) {
+                    let code = if self.has_too_few_replicas {
+                        NOT_ENOUGH_REPLICAS_AFTER_APPEND
+                    } else {
+                        REQUEST_TIMED_OUT
+                    };
                     let answer = match answer {
                         PendingResponse::Produce(offset, _) => {
-                            PendingResponse::Produce(offset, Response::Transient(7))
+                            PendingResponse::Produce(offset, Response::Transient(code))
                         }
                         PendingResponse::Fillers(_) => {
-                            PendingResponse::Fillers(FillResponse::Error(7))
+                            PendingResponse::Fillers(FillResponse::Error(code))
                         }
                     };
                     self.connections[at].responses.push_back(answer);
@@ -431,31 +299,15 @@ impl World {
     }
 
     fn replicate(&mut self) {
-        let ends: Vec<i64> = self
-            .log
-            .iter()
-            .map(LogBatch::end)
-            .filter(|end| *end > self.high_watermark)
-            .collect();
-        if !ends.is_empty() {
-            self.high_watermark = ends[self.rng.index(ends.len())];
+        let ends = self.log.unreplicated_ends();
+        if !ends.is_empty() && !self.has_too_few_replicas {
+            self.log.high_watermark = ends[self.rng.index(ends.len())];
         }
     }
 
     fn election(&mut self) {
-        self.leader_epoch += 1;
-        let floor = self.high_watermark;
-        let kept: Vec<usize> = (0..=self.log.len())
-            .filter(|n| n.checked_sub(1).map_or(0, |last| self.log[last].end()) >= floor)
-            .collect();
-        let keep = kept[self.rng.index(kept.len())];
-        self.log.truncate(keep);
-        self.producers.clear();
-        for batch in &self.log {
-            if batch.producer != FOREIGN && batch.end() > self.log_start {
-                Self::remember(&mut self.producers, batch);
-            }
-        }
+        let ends = self.log.ends_after_election();
+        self.log.elect(ends[self.rng.index(ends.len())]);
         if self.faults.returning_leaders && self.rng.chance(70) {
             return self.refuse_replicating();
         }
@@ -495,9 +347,7 @@ impl World {
         if idle && self.rng.chance(50) {
             self.now += DAY_MS;
         }
-        let now = self.now;
-        self.producers
-            .retain(|_, entry| now - entry.last_timestamp < DAY_MS);
+        self.log.expire_producer(self.now - DAY_MS);
     }
 
     // ---- connections and processes
@@ -572,22 +422,12 @@ impl World {
         let machine = &mut self.writers[writer].machine;
         let effect = match todo {
             Effect::ReadProducer | Effect::ReadEnd if hiccup => machine.read_failed(),
-            Effect::ReadProducer => {
-                let entry = self.producers.get(&OURS).map(|entry| ProducerEntry {
-                    epoch: ProducerEpoch(entry.epoch),
-                    last_sequence: entry.last.map(Sequence),
-                    last_timestamp: entry.last_timestamp,
-                });
-                machine.producer_read(entry)
-            }
-            Effect::ReadEnd => {
-                let log_end_offset = self.log.last().map_or(0, LogBatch::end);
-                machine.end_read(EndRead {
-                    leader_epoch: LeaderEpoch(self.leader_epoch),
-                    log_end_offset,
-                    high_watermark: self.high_watermark,
-                })
-            }
+            Effect::ReadProducer => machine.producer_read(self.log.producer_entry()),
+            Effect::ReadEnd => machine.end_read(EndRead {
+                leader_epoch: LeaderEpoch(self.log.leader_epoch),
+                log_end_offset: self.log.end(),
+                high_watermark: self.log.high_watermark,
+            }),
             Effect::Wait { id, .. } => machine.waited(id),
             Effect::Compare { .. } if hiccup => machine.compared(Comparison::Unavailable),
             Effect::Compare { log_end_offset } => {
@@ -606,7 +446,7 @@ impl World {
             } => {
                 let at = self.writers[writer].connection;
                 self.connections[at].requests.push_back(Request::Fillers {
-                    epoch: producer_epoch.0,
+                    epoch: producer_epoch,
                     left: count,
                     refused: false,
                     single: count == 1,
@@ -694,8 +534,8 @@ impl World {
 
     fn delete_records(&mut self, writer: usize) {
         let machine = &mut self.writers[writer].machine;
-        let start = machine.raise_start(self.high_watermark, self.high_watermark);
-        self.log_start = self.log_start.max(start);
+        let start = machine.raise_start(self.log.high_watermark, self.log.high_watermark);
+        self.log.start = self.log.start.max(start);
     }
 
     fn deliver_response(&mut self, writer: usize) {
@@ -735,8 +575,10 @@ impl World {
             96 if faults => self.election(),
             97 if faults && self.faults.old_records => self.forget_producers(),
             98 if faults && self.faults.foreign && self.foreign_at.is_none() => {
-                self.foreign_at =
-                    Some(self.push(vec![Content::Foreign], FOREIGN, -1, None, self.now));
+                self.foreign_at = Some(self.log.write_foreign());
+            }
+            99 if faults && self.faults.shrinking_isr => {
+                self.has_too_few_replicas = self.rng.chance(40);
             }
             97..=99 if self.faults.deletions => self.delete_records(writer),
             _ => {}
@@ -769,8 +611,9 @@ fn run(seed: u64, faults: Faults) -> bool {
     // not prevented.
     let overfill_possible = faults.holes && faults.late;
     for step in 0..600 {
+        let end_before = world.log.end();
         world.step(true);
-        if std::mem::take(&mut world.grown) {
+        if world.log.end() > end_before {
             let difference = world.first_difference();
             world.differed |= difference.is_some();
             assert!(
@@ -780,6 +623,7 @@ fn run(seed: u64, faults: Faults) -> bool {
             );
         }
     }
+    world.has_too_few_replicas = false;
     for _ in 0..40_000 {
         if world.settled() {
             break;
@@ -789,7 +633,7 @@ fn run(seed: u64, faults: Faults) -> bool {
     assert!(world.settled(), "{}", says(&world, "no end"));
     if let Some(poison) = world.poison {
         assert!(
-            world.end() <= poison,
+            world.log.end() <= poison,
             "{}",
             says(&world, "log goes beyond a refused batch")
         );
@@ -805,7 +649,7 @@ fn run(seed: u64, faults: Faults) -> bool {
             world.handle_request(at);
         }
     }
-    world.high_watermark = world.end();
+    world.log.high_watermark = world.log.end();
     for writer in 0..world.writers.len() {
         world.kill(writer);
     }
@@ -831,7 +675,7 @@ fn run(seed: u64, faults: Faults) -> bool {
                     says(&world, "a wrong log that nobody noticed")
                 );
                 assert_eq!(
-                    world.end(),
+                    world.log.end(),
                     world.source_end(),
                     "{}",
                     says(&world, "not everything arrived")
@@ -842,7 +686,7 @@ fn run(seed: u64, faults: Faults) -> bool {
                 let ends = world.cuts.iter().map(|(end, _)| *end);
                 let first_offset = ends.filter(|end| *end <= poison).max().unwrap_or(0);
                 assert!(
-                    (first_offset..=poison).contains(offset) && world.end() >= first_offset,
+                    (first_offset..=poison).contains(offset) && world.log.end() >= first_offset,
                     "{}",
                     says(&world, "another batch was refused")
                 );
@@ -855,14 +699,22 @@ fn run(seed: u64, faults: Faults) -> bool {
         }
     }
     if let Some(at) = world.foreign_at
-        && world.log.iter().any(|batch| batch.producer == FOREIGN)
+        && world
+            .log
+            .contents()
+            .any(|(_, content)| content == Content::Foreign)
     {
         assert!(
             world.writers.iter().all(|w| w.failed.is_some()),
             "{}",
             says(&world, "a foreign record unnoticed")
         );
-        let displaced = world.log.iter().filter(|batch| batch.base > at).count();
+        let displaced = world
+            .log
+            .batches
+            .iter()
+            .filter(|batch| batch.base > at)
+            .count();
         assert!(
             displaced <= 5 * faults.writers,
             "{}",
@@ -896,6 +748,7 @@ const CALM: Faults = Faults {
     late_after_election: true,
     returning_leaders: false,
     deletions: false,
+    shrinking_isr: false,
 };
 
 /// Nothing of a dead connection is handled after the drain.
@@ -975,6 +828,21 @@ fn holes_and_leaders_that_return() {
             ..PUNCTUAL
         },
     );
+}
+
+#[test]
+fn holes_and_too_few_replicas() {
+    for returning_leaders in [false, true] {
+        schedules(
+            "holes and too few replicas",
+            Faults {
+                holes: true,
+                shrinking_isr: true,
+                returning_leaders,
+                ..PUNCTUAL
+            },
+        );
+    }
 }
 
 #[test]

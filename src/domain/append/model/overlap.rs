@@ -1,0 +1,336 @@
+//! Shows why a transaction waits for the followers twice. It searches all orders of events for a
+//! writer that leaves out one wait or both, and so overlaps its requests with the replication. Must
+//! not use the append machine, which has both waits.
+//!
+//! The writer has a better guard than a real one can have: at the moment of each request it knows
+//! the leader's epoch and log end, and whether its last request is decided. So no further read and
+//! no time limit of a real writer prevents a history that this search finds.
+
+use std::collections::{HashSet, VecDeque};
+
+use super::NOW;
+use super::log::{Content, Log};
+use crate::append::{Response, Send, Span};
+use crate::types::{ProducerEpoch, Sequence};
+
+/// The source has four transactions, each with a record and a marker.
+const SOURCE_END: i64 = 8;
+
+fn source_at(offset: i64) -> Content {
+    match offset % 2 {
+        0 => Content::Record(offset),
+        _ => Content::Filler,
+    }
+}
+
+/// The requests that wait until the log in front of them is replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Waiting {
+    /// The rule of the append machine.
+    Both,
+    OnlyBatches,
+    OnlyFillers,
+    Neither,
+}
+
+impl Waiting {
+    const OVERLAPS: [Self; 3] = [Self::OnlyBatches, Self::OnlyFillers, Self::Neither];
+
+    fn includes(self, content: Content) -> bool {
+        match self {
+            Self::Both => true,
+            Self::OnlyBatches => content != Content::Filler,
+            Self::OnlyFillers => content == Content::Filler,
+            Self::Neither => false,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Fault {
+    /// An appended control record gets REQUEST_TIMED_OUT or NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    /// perhaps after later batches.
+    ErrorAfterAppend,
+    /// For some time the leader refuses control records, and takes batches with acks=1.
+    TooFewReplicas,
+    /// Another broker leads. A request to the deposed leader never reaches its log.
+    Election,
+    /// The leader is deposed, loses its tail and leads again. Its connections stay open.
+    ReturningLeader,
+    /// The process dies, or its connection does. Its request is lost, or arrives while the next
+    /// resume waits for the log end to stand still.
+    Kill,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Event {
+    Sent(Content),
+    Handled,
+    Lost,
+    ReplicatedTo(i64),
+    ReplicasReturn,
+    Resumed,
+    /// After the fault, the leader's log ends at this offset.
+    Fault(Fault, i64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Request {
+    content: Content,
+    epoch: ProducerEpoch,
+    /// A control record does not carry it.
+    sequence: Sequence,
+}
+
+impl Request {
+    /// The request that continues `log`.
+    fn behind(log: &Log) -> Self {
+        let entry = log.producer_entry();
+        let last_sequence = entry.and_then(|entry| entry.last_sequence);
+        Self {
+            content: source_at(log.end()),
+            epoch: entry.map_or(ProducerEpoch(0), |entry| entry.epoch),
+            sequence: last_sequence.map_or(Sequence(0), |last| last.plus(1)),
+        }
+    }
+
+    /// True if the leader appends the request.
+    fn append_to(self, log: &mut Log) -> bool {
+        let Content::Record(offset) = self.content else {
+            return log.write_filler(self.epoch, NOW);
+        };
+
+        let span = Span {
+            first_offset: offset,
+            end_offset: offset + 1,
+            max_timestamp: NOW,
+            size_bytes: 100,
+            batches: 1,
+        };
+        let send = Send {
+            producer_epoch: self.epoch,
+            base_sequence: self.sequence,
+            acks_all: false,
+        };
+        matches!(
+            log.produce(span, send),
+            Response::Appended {
+                repeated: false,
+                ..
+            }
+        )
+    }
+}
+
+/// A log with the first transaction, which is replicated. So every leader knows the producer.
+fn begun_log() -> Log {
+    let mut log = Log::default();
+    while log.end() < 2 {
+        assert!(Request::behind(&log).append_to(&mut log));
+    }
+    log.high_watermark = log.end();
+    log
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct World {
+    waiting: Waiting,
+    log: Log,
+    has_too_few_replicas: bool,
+    /// The request that the leader has not handled yet. No other one is sent meanwhile.
+    undecided: Option<Request>,
+    /// The writer sends nothing before it has resumed.
+    is_in_doubt: bool,
+    faults_left: Vec<Fault>,
+}
+
+impl World {
+    fn possible_events(&self) -> Vec<Event> {
+        let log = &self.log;
+        let is_replicated = log.high_watermark == log.end();
+        let next = source_at(log.end());
+        let may_send = log.end() < SOURCE_END && (is_replicated || !self.waiting.includes(next));
+
+        let mut events = match (self.undecided, self.is_in_doubt) {
+            (Some(_), true) => vec![Event::Handled, Event::Lost],
+            (Some(_), false) => vec![Event::Handled],
+            (None, true) if is_replicated => vec![Event::Resumed],
+            (None, false) if may_send => vec![Event::Sent(next)],
+            (None, _) => Vec::new(),
+        };
+
+        if self.has_too_few_replicas {
+            events.push(Event::ReplicasReturn);
+        } else {
+            events.extend(log.unreplicated_ends().into_iter().map(Event::ReplicatedTo));
+        }
+
+        for fault in &self.faults_left {
+            let ends = match fault {
+                Fault::Election | Fault::ReturningLeader => log.ends_after_election(),
+                Fault::ErrorAfterAppend | Fault::TooFewReplicas | Fault::Kill => vec![log.end()],
+            };
+            events.extend(ends.into_iter().map(|end| Event::Fault(*fault, end)));
+        }
+        events
+    }
+
+    fn after(mut self, event: Event) -> Self {
+        match event {
+            Event::Sent(_) => self.undecided = Some(Request::behind(&self.log)),
+            Event::Handled => {
+                let request = self.undecided.take().unwrap();
+                let lacks_replicas =
+                    self.has_too_few_replicas && request.content == Content::Filler;
+                self.is_in_doubt |= lacks_replicas || !request.append_to(&mut self.log);
+            }
+            Event::Lost => self.undecided = None,
+            Event::ReplicatedTo(end) => self.log.high_watermark = end,
+            Event::ReplicasReturn => self.has_too_few_replicas = false,
+            Event::Resumed => self.is_in_doubt = false,
+            Event::Fault(fault, end) => self.inject(fault, end),
+        }
+        self
+    }
+
+    fn inject(&mut self, fault: Fault, log_end: i64) {
+        self.faults_left.retain(|left| *left != fault);
+        match fault {
+            Fault::TooFewReplicas => self.has_too_few_replicas = true,
+            Fault::ErrorAfterAppend | Fault::Kill => self.is_in_doubt = true,
+            Fault::Election | Fault::ReturningLeader => {
+                self.log.elect(log_end);
+                self.undecided.take_if(|_| fault == Fault::Election);
+                self.is_in_doubt = true;
+            }
+        }
+    }
+}
+
+/// The shortest history after which the log differs from the source. No client can cut a log, so
+/// the partition is then FAILED at best. Each of the `faults` happens at most once.
+fn shortest_damage(waiting: Waiting, faults: &[Fault]) -> Option<Vec<Event>> {
+    let first = World {
+        waiting,
+        log: begun_log(),
+        has_too_few_replicas: false,
+        undecided: None,
+        is_in_doubt: false,
+        faults_left: faults.to_vec(),
+    };
+
+    let mut seen = HashSet::new();
+    let mut queue = VecDeque::from([(first, Vec::new())]);
+    while let Some((world, history)) = queue.pop_front() {
+        let differs = |(offset, content)| content != source_at(offset);
+        if world.log.contents().any(differs) {
+            return Some(history);
+        }
+
+        let events = world.possible_events();
+        let is_complete = world.log.high_watermark == SOURCE_END;
+        assert!(
+            is_complete || !events.is_empty(),
+            "stands still: {history:?}"
+        );
+        for event in events {
+            let next = world.clone().after(event);
+            if seen.insert(next.clone()) {
+                queue.push_back((next, [&history[..], &[event]].concat()));
+            }
+        }
+    }
+    None
+}
+
+const ALL_BUT_A_RETURNING_LEADER: [Fault; 4] = [
+    Fault::ErrorAfterAppend,
+    Fault::TooFewReplicas,
+    Fault::Election,
+    Fault::Kill,
+];
+
+#[test]
+fn both_waits_keep_the_copy_through_all_faults_together() {
+    let faults = [&ALL_BUT_A_RETURNING_LEADER[..], &[Fault::ReturningLeader]].concat();
+    assert_eq!(shortest_damage(Waiting::Both, &faults), None);
+}
+
+#[test]
+fn an_overlap_keeps_the_copy_while_no_leader_returns() {
+    for waiting in Waiting::OVERLAPS {
+        let damage = shortest_damage(waiting, &ALL_BUT_A_RETURNING_LEADER);
+        assert_eq!(damage, None, "{waiting:?}");
+    }
+}
+
+#[test]
+fn a_filler_that_does_not_wait_takes_the_offset_of_a_lost_record() {
+    let history = [
+        Event::Sent(Content::Record(2)),
+        Event::Handled,
+        Event::Sent(Content::Filler),
+        Event::Fault(Fault::ReturningLeader, 2),
+        Event::Handled,
+    ];
+    for waiting in [Waiting::OnlyBatches, Waiting::Neither] {
+        let damage = shortest_damage(waiting, &[Fault::ReturningLeader]);
+        assert_eq!(damage.unwrap(), history, "{waiting:?}");
+    }
+}
+
+#[test]
+fn a_batch_that_does_not_wait_takes_the_offset_of_a_lost_filler() {
+    let history = [
+        Event::Sent(Content::Record(2)),
+        Event::Handled,
+        Event::ReplicatedTo(3),
+        Event::Sent(Content::Filler),
+        Event::Handled,
+        Event::Sent(Content::Record(4)),
+        Event::Fault(Fault::ReturningLeader, 3),
+        Event::Handled,
+    ];
+    let damage = shortest_damage(Waiting::OnlyFillers, &[Fault::ReturningLeader]);
+    assert_eq!(damage.unwrap(), history);
+}
+
+/// The logs after each request that `log` takes next, with a low epoch and sequence.
+fn continuations(log: &Log) -> Vec<(Request, Log)> {
+    let mut continuations = Vec::new();
+    for epoch in (0..4).map(ProducerEpoch) {
+        for sequence in (0..4).map(Sequence) {
+            let request = Request {
+                content: source_at(log.end()),
+                epoch,
+                sequence,
+            };
+            let mut longer = log.clone();
+            if request.append_to(&mut longer) {
+                continuations.push((request, longer));
+            }
+        }
+    }
+    continuations
+}
+
+/// So a writer that raises its epoch with each request is not safe either.
+#[test]
+fn no_epoch_or_sequence_lets_the_leader_notice_the_loss() {
+    let behind_filler = begun_log();
+    let mut behind_batch = begun_log();
+    assert!(Request::behind(&behind_batch).append_to(&mut behind_batch));
+
+    for log in [behind_filler, behind_batch] {
+        let mut tried = 0;
+        for (lost, longer) in continuations(&log) {
+            for (late, _) in continuations(&longer) {
+                let mut cut = longer.clone();
+                cut.elect(log.end());
+                assert!(late.append_to(&mut cut), "{late:?} behind {lost:?}");
+                tried += 1;
+            }
+        }
+        assert!(tried > 0);
+    }
+}
