@@ -52,8 +52,11 @@ public class Clients {
             try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
                 producer.initTransactions();
                 int commits = 0;
-                for (long end = System.nanoTime() + seconds * 1_000_000_000L; System.nanoTime() < end; commits++) {
-                    LockSupport.parkNanos(Math.floorMod(number * 100_000_000L / producers - System.nanoTime(), 100_000_000L));
+                long period = 100_000_000L, now = System.nanoTime();
+                long first = now + Math.floorMod(number * period / producers - now, period);
+                for (long end = first + seconds * 1_000_000_000L - period; System.nanoTime() < end; commits++) {
+                    // A producer makes up for a late commit. Otherwise a copier that keeps the cores busy would get a lighter load.
+                    LockSupport.parkNanos(first + commits * period - System.nanoTime());
                     producer.beginTransaction();
                     IntStream.range(0, 5).forEach(n -> producer.send(new ProducerRecord<>(topic, new byte[200])));
                     producer.commitTransaction();

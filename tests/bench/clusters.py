@@ -43,11 +43,14 @@ class Topic:
 class Cluster:
     """Brokers in KRaft mode on free ports of 127.0.0.1; the first one is also the controller."""
 
-    def __init__(self, name, brokers, kafka, directory, more="", certificate=None, link=None, heap="1g"):
+    def __init__(self, name, brokers, kafka, directory, more="", certificate=None, links=(), heap="1g", followers=None):
         self.name, self.directory = name, directory / name
+        self.followers = followers
+        follower_links = followers.links if followers else []
         self.class_path = (kafka / "classpath").read_text()
         self.tls_ports = free_ports(brokers) if certificate else []
-        self.ports = free_ports(brokers + 1)
+        self.ports = free_ports(brokers + 2)
+        self.takeover_port = self.ports.pop()
         controller = self.controller_port = self.ports.pop()
         cluster_id = uuid()
         self.brokers, self.commands = [], []
@@ -60,9 +63,10 @@ class Cluster:
             if certificate:
                 listeners += f",TLS://127.0.0.1:{self.tls_ports[node - 1]}"
             advertised = listeners
-            if link:
-                listeners += f",LINK://127.0.0.1:{link.broker_port}"
-                advertised += f",LINK://127.0.0.1:{link.port}"
+            for listener, its_links in ("LINK", links), ("FOLLOWERS", follower_links):
+                if its_links:
+                    listeners += f",{listener}://127.0.0.1:{its_links[node - 1].broker_port}"
+                    advertised += f",{listener}://127.0.0.1:{its_links[node - 1].port}"
             properties = self.directory / f"{node}.properties"
             # Apart from names and ports these are Kafka's defaults, but for what one broker cannot have, and for deleted
             # topics, which must not hold the page cache of the next copy.
@@ -73,8 +77,8 @@ controller.quorum.voters=1@127.0.0.1:{controller}
 controller.listener.names=CONTROLLER
 listeners={listeners}
 advertised.listeners={advertised}
-inter.broker.listener.name=PLAINTEXT
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
+inter.broker.listener.name={"FOLLOWERS" if follower_links else "PLAINTEXT"}
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:PLAINTEXT,FOLLOWERS:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
 log.dirs={data}
 auto.create.topics.enable=false
 offsets.topic.replication.factor=1
@@ -96,6 +100,17 @@ log.segment.delete.delay.ms=1000
     @property
     def tls_servers(self):
         return ",".join(f"127.0.0.1:{port}" for port in self.tls_ports)
+
+    def takeover_table(self):
+        """The lines of truemirror.toml that let truemirror join these brokers."""
+        link = self.followers and self.followers.takeover_link
+        bound, advertised = (link.broker_port, link.port) if link else (self.takeover_port, self.takeover_port)
+        return f"""[destination.takeover]
+controllers = ["127.0.0.1:{self.controller_port}"]
+broker_id = 900
+bind = "127.0.0.1:{bound}"
+advertised = "127.0.0.1:{advertised}"
+"""
 
     def wait(self):
         def ready():
@@ -208,6 +223,19 @@ class Ends:
                 if behind:
                     return False
         return True
+
+
+class MovingEnd:
+    """Like Ends, for a single partition whose leader changes. No broker leads it during a takeover, so the last known end counts."""
+
+    def __init__(self, cluster, topic):
+        self.topic, self.end = topic, 0
+        self.clients = [Client(port) for port in cluster.ports]
+
+    def look(self):
+        for client in self.clients:
+            self.end = max(self.end, client.high_watermarks(self.topic, [0])[0])
+        return {0: self.end}
 
 
 def produce(options, source):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import memory
 from clusters import TOPIC, Cluster, make_certificate, produce
+from followers import Followers
 from peer import Peer
 from processes import DEADLINE, REPOSITORY, build, checked, compile_seconds, cpu_seconds, end, free_ports, memory_mib, say, start, wait_until
 
@@ -60,7 +61,7 @@ class Result:
 class Pair:
     """A source and a destination."""
 
-    def __init__(self, options, directory, link=None, source_brokers=1, fills=1, source_lines="", destination_link=None):
+    def __init__(self, options, directory, link=None, source_brokers=1, fills=1, source_lines="", destination_links=()):
         self.options, self.directory, self.started, self.checked = options, directory, 0, set()
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
@@ -73,11 +74,13 @@ class Pair:
         java_bytes = (options.heap * (source_brokers + options.brokers) + 3) << 30
         self.memory = memory.keep(fills * options.size * (1 + options.brokers) + java_bytes)
         certificate = make_certificate(directory) if {"tls", "mm2-tls"} & set(options.only) else None
-        self.source = Cluster("source", source_brokers, kafka, directory, source_lines, certificate=certificate, link=link, heap=heap)
-        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, link=destination_link, heap=heap)
-        self.destination_servers = f"127.0.0.1:{destination_link.port}" if destination_link else self.destination.servers
+        self.source = Cluster("source", source_brokers, kafka, directory, source_lines, certificate=certificate, links=[link] if link else [],
+                              heap=heap)
+        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, links=destination_links, heap=heap,
+                                   followers=Followers(options))
+        self.destination_servers = f"127.0.0.1:{destination_links[0].port}" if destination_links else self.destination.servers
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
-        self.listener_port, self.http_port, self.takeover_port = free_ports(3)
+        self.listener_port, self.http_port = free_ports(2)
         self.source.wait()
         self.destination.wait()
 
@@ -98,6 +101,7 @@ class Pair:
             for _ in range(WARM_UP_COPIES):
                 if self.copy(name, seconds=WARM_UP).compiling < WARM_SHARE:
                     break
+        self.destination.followers.calibrate()
         if peers := [name for name in PEERS if name in options.only]:
             self.peer.tune(options.codec, options.partitions, lambda: self.copy(peers[0], seconds=TRIAL).rate)
 
@@ -191,17 +195,12 @@ class Pair:
         security = f'protocol = "SSL"\nca_file = "{self.directory / "tls.crt"}"' if tls else ""
         fill = f'[mirror.fill]\nmethod = "{name}"' if name in METHODS else ""
         groups = '[mirror.groups]\nmax_wait = "0s"' if name == "no-wait" else ""
-        takeover = f"""[destination.takeover]
-controllers = ["127.0.0.1:{self.destination.controller_port}"]
-broker_id = 900
-bind = "127.0.0.1:{self.takeover_port}"
-"""
         config.write_text(f"""
 [destination]
 bootstrap_servers = {json.dumps(destination.split(","))}
 [destination.security]
 {security}
-{takeover if name == "takeover" else ""}
+{self.destination.takeover_table() if name == "takeover" else ""}
 [log]
 level = "info,bench=debug"  # with any level debug, each partition keeps its line
 [state]
@@ -221,7 +220,7 @@ bootstrap_servers = {json.dumps(source.split(","))}
 {security}
 [mirror.topics]
 include = {json.dumps([topics] if isinstance(topics, str) else topics)}
-{f"replication_factor = {options.brokers}" if options.profile == "old" else ""}
+{f"replication_factor = {options.brokers}" if options.profile in ("old", "transactions") else ""}
 {f"prefix = {json.dumps(PREFIX)}" if name == "prefixed" else ""}
 {fill}
 {groups}

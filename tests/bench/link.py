@@ -16,9 +16,9 @@ PIECE = 1 << 20
 class Link:
     """Delays each request by a whole round trip. Answers stay in the kernel, so the link takes little CPU time."""
 
-    def __init__(self):
+    def __init__(self, round_trip=0):
         # Seconds, and the bytes that a connection carries in this time.
-        self.round_trip, self.window = 0, None
+        self.round_trip, self.window = round_trip, None
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port, self.broker_port = self.listener.getsockname()[1], free_ports(1)[0]
         in_background(self.accept)
@@ -26,7 +26,13 @@ class Link:
     def accept(self):
         while True:
             client, _ = self.listener.accept()
-            broker = socket.create_connection(("127.0.0.1", self.broker_port))
+            try:
+                broker = socket.create_connection(("127.0.0.1", self.broker_port))
+            except ConnectionError:
+                # A follower can come before its leader listens, and then tries again.
+                client.close()
+                continue
+
             for end in client, broker:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             requests = queue.SimpleQueue()
@@ -49,7 +55,9 @@ class Link:
 
     def pass_answers(self, broker, client):
         out, into = os.pipe()
-        with open(out), open(into, "w"):
+        with open(out), open(into, "w"), contextlib.ExitStack() as at_end:
+            # A follower must learn that its leader has gone, as after a takeover.
+            at_end.callback(client.shutdown, socket.SHUT_RDWR)
             fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, PIECE)
             while count := os.splice(broker.fileno(), into, self.window or PIECE):
                 pause = self.window and self.round_trip * count / self.window

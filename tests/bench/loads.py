@@ -1,16 +1,13 @@
-"""Two loads with few bytes: exactly-once applications, and thousands of topics with their groups."""
+"""A load with few bytes: thousands of topics with their groups."""
 
 import statistics
 import struct
 import time
 from argparse import Namespace
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from clusters import TOPIC
 from copies import Pair
 from groups import wait_for_commit
-from link import Link
 from processes import (
     DEADLINE,
     checked,
@@ -23,41 +20,12 @@ from processes import (
 from profiles import seconds_until
 from protocol import Client, small_batch, text
 
-PRODUCERS = 30
 # The partitions of a topic, and the topics of a group.
 WIDTH = 3
 TOPICS_AT_ONCE = 200
 HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
         "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
         "message.timestamp.type": "CreateTime", "retention.bytes": "-1", "retention.ms": "-1"}
-
-
-def transactions(options: Namespace, directory: Path) -> None:
-    link = Link()
-    link.round_trip = options.round_trip / 1000
-    pair = Pair(options, directory, destination_link=link,
-                source_lines="transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n")
-    for name in options.only:
-        topic = f"{TOPIC}-{name}"
-        pair.source.create_topic(topic, 1, 1)
-        process, log = pair.start(name, topic)
-        seconds_until(process, log, "mirroring", 1)
-        source, destination = Client(pair.source.ports[0]), Client(pair.destination.ports[0])
-        waiting: list[tuple[float, int]] = []
-        copied, lag = 0, 0.0
-        with ThreadPoolExecutor() as pool:
-            load = pool.submit(pair.source.clients().call, "transact", pair.source.servers, topic, PRODUCERS, options.seconds)
-            while not load.done():
-                time.sleep(0.2)
-                waiting.append((time.monotonic(), source.high_watermarks(topic, [0])[0]))
-                copied = max(copied, destination.high_watermarks(topic, [0])[0])
-                waiting = [(at, end) for at, end in waiting if end > copied]
-                lag = max([lag] + [time.monotonic() - at for at, _ in waiting])
-        rate, share = int(load.result()) / options.seconds, copied / source.high_watermarks(topic, [0])[0]
-        say(f"{name}: {rate:.0f} transactions a second, {share:.2f} of them copied, largest lag {lag:.1f} s")
-        pair.command(name, "stop", "--all", "--yes", "--wait")
-        pair.expect_equal(topic)
-        pair.stop(name, process)
 
 
 def array(items: list[bytes]) -> bytes:
