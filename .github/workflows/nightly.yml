@@ -22,7 +22,7 @@ jobs:
     # As root on Debian, tests/run installs the missing packages itself.
     container:
       image: rust:1.95.0-bookworm
-      # The tests kill processes, which need a reaper. Chromium needs shared memory. The test of the packages needs mounts.
+      # The tests kill processes, which need a reaper. Chromium needs shared memory. Some tests need mounts and network namespaces.
       options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v5

@@ -18,18 +18,16 @@ pub async fn in_own_network(test: impl AsyncFnOnce()) {
         shell("ip link set lo up");
         return test().await;
     }
-    if !Command::new("unshare")
+
+    let probe = Command::new("unshare")
         .args(["--net", "ip", "link"])
-        .output()
-        .is_ok_and(|ran| ran.status.success())
-    {
-        // The test harness hides the output of eprintln.
-        return std::io::Write::write_all(
-            &mut std::io::stderr(),
-            b"SKIPPED: network namespaces need root and the command ip\n",
-        )
-        .unwrap();
-    }
+        .output();
+    assert!(
+        probe.as_ref().is_ok_and(|ran| ran.status.success()),
+        "this test needs a network namespace: install iproute2 and run it as root, in a container \
+         with --privileged. `unshare --net ip link` gave {probe:?}"
+    );
+
     slots::take().await;
     let again = process::this_test();
     let ran = Command::new("unshare")
@@ -38,8 +36,9 @@ pub async fn in_own_network(test: impl AsyncFnOnce()) {
         .args(again.get_args())
         .arg("--nocapture")
         .env(INSIDE, "yes")
-        .status();
-    assert!(ran.unwrap().success());
+        .stderr(Stdio::inherit())
+        .output();
+    process::assert_test_passed(&ran.unwrap());
 }
 
 /// A further namespace. It reaches the other hosts, and the ports of the test at 127.0.0.1. Its own

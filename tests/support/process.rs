@@ -6,7 +6,7 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -81,7 +81,11 @@ pub async fn in_own_process(test: impl AsyncFnOnce()) {
     if std::env::var_os(OWN_PROCESS).is_some() {
         return test().await;
     }
-    let output = this_test().output().unwrap();
+    assert_test_passed(&this_test().output().unwrap());
+}
+
+/// Checks the output of [`this_test`]. Its exit code is 0 also if no test has run.
+pub fn assert_test_passed(output: &Output) {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(stdout.contains("ok. 1 passed;"), "{stdout}{stderr}");
