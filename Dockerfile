@@ -2,13 +2,14 @@
 #
 #   docker build -t truemirror .
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror                    runs the daemon
+#   docker run -e TRUEMIRROR_SITE=us ...                                           with the file of a pair
 #   docker run --read-only --cap-drop ALL --security-opt no-new-privileges ...     with the least rights
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror verify             runs another command
 #
 # More: docs/guide/install.md#container. The base images have full versions and no digests, so that tests/repository/packaging/dockerfile.rs can check this file
-# without a registry.
+# without a registry. They name their registry, because buildah and podman have no default.
 
-FROM rust:1.95.0-bookworm AS build
+FROM docker.io/library/rust:1.95.0-bookworm AS build
 WORKDIR /build
 # Without rust-toolchain.toml: the image has the compiler, and the file would install formatter and linter.
 COPY Cargo.toml Cargo.lock ./
@@ -19,7 +20,7 @@ COPY deploy/licenses ./deploy/licenses
 RUN cargo build --locked --profile dist --bin truemirror
 RUN deploy/licenses > LICENSES-third-party.txt
 
-FROM debian:12.12-slim
+FROM docker.io/library/debian:12.12-slim
 COPY LICENSE /usr/share/doc/truemirror/LICENSE
 COPY --from=build /build/target/dist/truemirror /usr/local/bin/truemirror
 COPY --from=build /build/LICENSES-third-party.txt /usr/share/doc/truemirror/LICENSES-third-party.txt

@@ -1,5 +1,6 @@
 //! The Dockerfile without a container engine: what it copies is there, what it runs works, what it
-//! starts is what it built. Must not need a network or a broker.
+//! starts is what it built. Must not need a network or a broker. The workflow of a pull request
+//! builds the image itself.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -128,9 +129,15 @@ fn bases_are_pinned_and_fit_the_toolchain() {
         .find_map(|line| line.strip_prefix("channel = "))
         .unwrap()
         .trim_matches('"');
-    assert_eq!(build.base, format!("rust:{channel}-bookworm"));
+    assert_eq!(
+        build.base,
+        format!("docker.io/library/rust:{channel}-bookworm")
+    );
     // Bookworm is Debian 12: the C library of the build is that of the image.
-    let version = image.base.strip_prefix("debian:12.").unwrap();
+    let version = image
+        .base
+        .strip_prefix("docker.io/library/debian:12.")
+        .unwrap();
     let minor = version.strip_suffix("-slim").unwrap();
     assert!(minor.parse::<u32>().is_ok(), "{}", image.base);
 }
@@ -191,39 +198,18 @@ fn the_build_command_works_on_what_is_copied() {
             copy_tree(&root().join(source), &to);
         }
     }
-    let cargo = |arguments: &[&str]| {
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.current_dir(directory.path()).args(arguments);
-        cargo
-    };
-    if std::env::var("TRUEMIRROR_TEST_SCALE").as_deref() == Ok("full") {
-        let arguments: Vec<&str> = command.split(' ').skip(1).collect();
-        let status = cargo(&arguments)
-            .env("CARGO_TARGET_DIR", directory.path().join("target"))
-            .status();
-        assert!(status.unwrap().success());
-        let made = directory.path().join("target/dist/truemirror");
-        let output = Command::new(made).arg("--version").output().unwrap();
-        assert_eq!(
-            String::from_utf8(output.stdout).unwrap(),
-            concat!("truemirror ", env!("CARGO_PKG_VERSION"), "\n")
-        );
-        return;
-    }
+
     // The lock file fits the manifest, and the manifest's targets are among what is copied. Only
     // this machine's packages: they are there already.
     let rustc = Command::new("rustc").arg("-vV").output().unwrap();
     let rustc = String::from_utf8(rustc.stdout).unwrap();
     let host = rustc.lines().find_map(|line| line.strip_prefix("host: "));
-    let output = cargo(&[
-        "metadata",
-        "--locked",
-        "--format-version=1",
-        "--filter-platform",
-        host.unwrap(),
-    ])
-    .output()
-    .unwrap();
+    let output = Command::new(env!("CARGO"))
+        .current_dir(directory.path())
+        .args(["metadata", "--locked", "--format-version=1"])
+        .args(["--filter-platform", host.unwrap()])
+        .output()
+        .unwrap();
     assert_succeeded(&output);
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let packages = metadata["packages"].as_array().unwrap();
