@@ -252,6 +252,10 @@ pub struct CheckArgs {
     /// Print JSON instead of a table
     #[arg(long)]
     pub json: bool,
+    /// Test only the file and the files that it names, without a network. Exit with 78 if one is
+    /// wrong
+    #[arg(long, conflicts_with_all = ["only_grants", "work"])]
+    pub offline: bool,
     #[command(flatten)]
     pub grants: GrantFlags,
     /// Show all rows

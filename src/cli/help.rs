@@ -31,6 +31,7 @@ Examples:
 pub const CHECK_HELP: &str = "\
 Examples:
   truemirror check --config truemirror.toml
+  truemirror check --offline && systemctl restart truemirror
   truemirror check --grants --for drill,failback
   truemirror check --grants --side source --admin-config eu-admin.properties | sh -e";
 

@@ -22,6 +22,7 @@ use truemirror_terminal::output::to_json;
 
 use crate::call::call;
 use crate::drill::{DrillArgs, DrillError};
+use crate::logging::journal::write_error;
 use crate::logging::start_logging;
 use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
@@ -69,22 +70,7 @@ pub fn main(daemon: Daemon) -> ExitCode {
 
 fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
     let (config, runtime) = prepare(args, site, None)?;
-    if config.other_site.is_some()
-        && site.is_none()
-        && let Some(mirror) = config.mirrors.first()
-    {
-        let BySide {
-            source,
-            destination,
-        } = config.cluster_names(mirror);
-        return Err(fail(
-            exit::USAGE,
-            format_args!(
-                "the file is that of a pair: name the cluster beside this host with --site \
-                 {source} or --site {destination}, or in TRUEMIRROR_SITE"
-            ),
-        ));
-    }
+    require_site(&config).map_err(|reason| fail(exit::USAGE, reason))?;
 
     // The first reading had no log yet. This one logs the keys of properties files that have no
     // effect.
@@ -103,6 +89,25 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
         Reported { exit_code }
     })?;
     Ok(exit::DONE)
+}
+
+/// A process does not guess its site, because the wrong one would run the other direction.
+fn require_site(config: &Config) -> Result<(), String> {
+    if config.other_site.is_some()
+        && config.site.is_none()
+        && let Some(mirror) = config.mirrors.first()
+    {
+        let BySide {
+            source,
+            destination,
+        } = config.cluster_names(mirror);
+        return Err(format!(
+            "the file is that of a pair: name the cluster beside this host with --site {source} \
+             or --site {destination}, or in TRUEMIRROR_SITE; with docker run, put \
+             -e TRUEMIRROR_SITE=CLUSTER before the image"
+        ));
+    }
+    Ok(())
 }
 
 fn init(args: &InitArgs) -> Result<u8, Reported> {
@@ -127,21 +132,42 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
 
 fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
     let (config, runtime) = prepare(&args.config, site, Some("error"))?;
+    if args.offline {
+        return check_offline(&config, args);
+    }
+
     let sites = Sites::load(config, &args.config.config).map_err(bad_config)?;
     if args.grants.only_grants {
         return print_grants(&sites, &args.grants, &runtime);
     }
 
     let findings = runtime.block_on(check::check(&sites, &args.grants));
-    let text = if args.json {
-        to_json(&findings)
+    print(&findings_text(&findings, args));
+    Ok(exit::of_success(!findings.report.failed()))
+}
+
+/// Like `run`, it needs a site, and reads no file of the other site.
+fn check_offline(config: &Config, args: &CheckArgs) -> Result<u8, Reported> {
+    require_site(config).map_err(bad_config)?;
+    let findings = check::check_offline(config, &args.config.config);
+
+    let text = findings_text(&findings, args);
+    if findings.report.failed() {
+        write_error(io::stdout(), &text);
+        return Ok(exit::BAD_CONFIG);
+    }
+    print(&text);
+    Ok(exit::DONE)
+}
+
+fn findings_text(findings: &check::Findings, args: &CheckArgs) -> String {
+    if args.json {
+        to_json(findings)
     } else if args.verbose {
         findings.to_string()
     } else {
         findings.short()
-    };
-    print(&text);
-    Ok(exit::of_success(!findings.report.failed()))
+    }
 }
 
 fn print_grants(sites: &Sites, flags: &GrantFlags, runtime: &Runtime) -> Result<u8, Reported> {
@@ -309,9 +335,9 @@ fn print(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
 }
 
-/// Prints the reason. If standard error is closed, the exit code still has the result.
+/// Prints the reason.
 fn fail(exit_code: u8, reason: impl Display) -> Reported {
-    writeln!(io::stderr(), "{reason}").ok();
+    write_error(io::stderr(), &reason.to_string());
     Reported { exit_code }
 }
 

@@ -1,6 +1,7 @@
 //! Starts the log of the process: text or JSON on standard error. Must not log anything but panics.
 
 mod bursts;
+pub(crate) mod journal;
 mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -35,7 +36,7 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
 
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr);
+        .with_writer(journal::LogStream::new());
     let has_colours = io::stderr().is_terminal();
     match log.format {
         LogFormat::Text => builder

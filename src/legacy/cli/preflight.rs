@@ -43,6 +43,7 @@ pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     let sites = Sites {
         own: config.clone().into(),
         other: None,
+        file: None,
     };
     truemirror_preflight::check::check(&sites, flags).await
 }

@@ -1,6 +1,7 @@
 //! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not
 //! change a cluster, nor need the daemon.
 
+mod account;
 mod acls_and_quotas;
 mod cause;
 mod clusters;
@@ -13,11 +14,14 @@ mod late_start;
 mod literals;
 mod memory;
 mod moved_groups;
+mod named_files;
+mod offline;
 mod old_copies;
 mod ports;
 mod read_only;
 mod readiness;
 mod report;
+mod service_access;
 mod short;
 mod state;
 mod table;
@@ -27,7 +31,7 @@ mod transactions;
 mod write_fence;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, Mirror};
@@ -38,9 +42,13 @@ use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
 use self::cause::{Observation, RowCause};
 use self::clusters::connect;
-pub use self::grants::{GrantFlags, GrantOptions, Grants, UnknownSide, grants};
+pub use self::grants::{
+    GrantFlags, GrantOptions, Grants, RIGHTS, Resource, Right, UnknownSide, When, grants,
+};
+pub use self::offline::check_offline;
 use self::report::CheckReport;
 pub use self::report::Verdict;
+pub use self::service_access::unreadable_for_service;
 pub use self::table::{Findings, Table, TableRow};
 use super::mirrors::Endpoint;
 use super::plan::existing::Existing;
@@ -55,6 +63,8 @@ const DESTINATION: &str = "destination";
 pub struct Sites {
     pub own: Config,
     pub other: Option<Config>,
+    /// `None` if the configuration is from no file.
+    pub file: Option<PathBuf>,
 }
 
 impl Sites {
@@ -62,6 +72,7 @@ impl Sites {
         Ok(Self {
             other: own.load_other_site(path).transpose()?,
             own,
+            file: Some(path.to_owned()),
         })
     }
 }
@@ -72,10 +83,7 @@ impl Sites {
 pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let config = &sites.own;
     let mut report = CheckReport::default();
-    let mirrors = config.mirrors.len();
-    report.ok("configuration", "all", format!("mirrors: {mirrors}"));
-    literals::check(config, &mut report);
-    ports::check(config, &mut report);
+    offline::check_process(config, sites.file.as_deref(), &mut report);
 
     let mut reached = Box::pin(check_clusters(config, Site::Own, &mut report)).await;
     // A pair has two clusters. If one of them is silent, the other site would repeat its rows.
@@ -88,13 +96,15 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let has_findings = report.has(Verdict::Warn) || report.has(Verdict::Fail);
     let options = GrantOptions::new(flags, sites.other.as_ref());
     let scripts = grants::lacking(config, &options, &reached, has_findings).await;
-    if sites.other.is_some() && !scripts.is_empty() && !report.has(Verdict::Fail) {
-        report.warn(
-            "rights",
-            "all",
-            "a drill, a switch or the way back lacks a right",
-            "paste the commands below",
-        );
+    if sites.other.is_some() && !report.has(Verdict::Fail) {
+        for script in &scripts {
+            let found = format!(
+                "a drill, a switch or the way back lacks rights at {}: {}",
+                script.bootstrap_server,
+                report::some(&script.missing)
+            );
+            report.warn("rights", "all", found, "paste the commands below");
+        }
     }
 
     for (_, connected) in &reached {
@@ -395,6 +405,7 @@ topics.include = ["t"]
         let sites = Sites {
             own: Config::parse("f", &text, None).unwrap(),
             other: None,
+            file: None,
         };
         let rows = check(&sites, &GrantFlags::default()).await.report.rows;
 

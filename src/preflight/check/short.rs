@@ -25,9 +25,7 @@ impl Findings {
             text.extend(missing_rights(script, &lacking_rights));
         }
 
-        for entry in fold_by_cause(problems) {
-            text += &entry.text();
-        }
+        text += &problems_text(problems);
 
         format!(
             "{text}{} (--verbose shows all checks){}",
@@ -35,6 +33,11 @@ impl Findings {
             self.scripts_text()
         )
     }
+}
+
+/// An entry for each cause of `rows`.
+pub(super) fn problems_text(rows: Vec<&Row>) -> String {
+    fold_by_cause(rows).iter().map(Entry::text).collect()
 }
 
 /// The rows of one cause.

@@ -10,6 +10,7 @@ pub mod endpoint_guard;
 pub(crate) mod held_up;
 mod http;
 mod kerberos;
+pub mod local_faults;
 mod oauth;
 mod refusals;
 mod token_command;

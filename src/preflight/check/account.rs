@@ -1,0 +1,58 @@
+//! A user of this host, and work with the rights of that user. Must not change the rights of the
+//! calling thread.
+
+use std::{fs, io, thread};
+
+use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+
+pub(super) struct Account {
+    pub(super) name: String,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
+impl Account {
+    /// The first entry of `/etc/passwd` that fits.
+    pub(super) fn find(fits: impl Fn(&Self) -> bool) -> Option<Self> {
+        let entries = fs::read_to_string("/etc/passwd").ok()?;
+        entries.lines().filter_map(Self::parse).find(fits)
+    }
+
+    fn parse(entry: &str) -> Option<Self> {
+        let [name, _password, uid, gid, ..] = *Vec::from_iter(entry.split(':')) else {
+            return None;
+        };
+        Some(Self {
+            name: name.to_owned(),
+            uid: uid.parse().ok()?,
+            gid: gid.parse().ok()?,
+        })
+    }
+
+    /// Runs `work` as this user, so that the kernel itself judges modes, ACLs and links. On Linux
+    /// each thread has its own user. Needs root.
+    pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        let as_user = || {
+            set_thread_groups(&self.further_groups())?;
+            set_thread_gid(Gid::from_raw(self.gid))?;
+            set_thread_uid(Uid::from_raw(self.uid))?;
+            Ok(work())
+        };
+
+        let ended = thread::scope(|scope| scope.spawn(as_user).join());
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    fn further_groups(&self) -> Vec<Gid> {
+        let own_group = |entry: &str| {
+            let [_name, _password, gid, members] = *Vec::from_iter(entry.split(':')) else {
+                return None;
+            };
+            let is_member = members.split(',').any(|member| member == self.name);
+            gid.parse().ok().filter(|_| is_member).map(Gid::from_raw)
+        };
+
+        let entries = fs::read_to_string("/etc/group").unwrap_or_default();
+        entries.lines().filter_map(own_group).collect()
+    }
+}

@@ -1,0 +1,110 @@
+//! Lists the security tables of a configuration, and the files that it names. Must not judge them.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use truemirror_config::{Config, Location, Sasl, SecretSource, Security, TokenOrigin};
+
+use super::DESTINATION;
+
+/// The settings of the connections to one kind of server.
+pub(super) struct Client<'c> {
+    pub(super) table: &'static str,
+    /// The label of its rows.
+    pub(super) label: &'c str,
+    pub(super) security: &'c Security,
+}
+
+pub(super) fn clients(config: &Config) -> Vec<Client<'_>> {
+    let destination = &config.destination;
+    let label = destination.name.as_deref().unwrap_or(DESTINATION);
+    let mut clients = vec![
+        Client {
+            table: "destination.security",
+            label,
+            security: &destination.security,
+        },
+        Client {
+            table: "peers.security",
+            label,
+            security: &config.peers,
+        },
+    ];
+
+    clients.extend(destination.takeover.iter().map(|takeover| Client {
+        table: "destination.takeover.security",
+        label,
+        security: &takeover.security,
+    }));
+    clients.extend(config.mirrors.iter().map(|mirror| Client {
+        table: "mirror.source.security",
+        label: &mirror.name,
+        security: &mirror.source.security,
+    }));
+    clients
+}
+
+/// `file` itself, the files in its keys, and the files that its properties files name.
+pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
+    let mut files = BTreeSet::from_iter(std::path::absolute(file));
+
+    // `config` does not remember a properties file that has no secret.
+    if let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) {
+        files.extend(files_in_value("", &toml::Value::Table(tables)));
+    }
+    for client in clients(config) {
+        files.extend(files_of_client(client.security));
+    }
+    files
+}
+
+fn files_in_value(key: &str, value: &toml::Value) -> Vec<PathBuf> {
+    match value {
+        toml::Value::String(path) if key.ends_with("_file") => vec![path.into()],
+        toml::Value::Array(list) => list
+            .iter()
+            .flat_map(|item| files_in_value(key, item))
+            .collect(),
+        toml::Value::Table(table) => table
+            .iter()
+            .flat_map(|(key, item)| files_in_value(key, item))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn files_of_client(security: &Security) -> Vec<PathBuf> {
+    let mut files = security
+        .sasl
+        .as_ref()
+        .map(files_of_login)
+        .unwrap_or_default();
+    let Some(tls) = &security.tls else {
+        return files;
+    };
+
+    files.extend(tls.ca_file.iter().flat_map(Location::files));
+    if let Some(identity) = &tls.identity {
+        files.extend(identity.cert_file.files());
+        files.extend(identity.key_file.files());
+        files.extend(identity.key_password.iter().flat_map(SecretSource::files));
+    }
+    files
+}
+
+fn files_of_login(sasl: &Sasl) -> Vec<PathBuf> {
+    match sasl {
+        Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {
+            login.password.files()
+        }
+        Sasl::Kerberos(login) => vec![login.keytab.file.clone()],
+        Sasl::OauthBearer(oauth) => match &oauth.token {
+            TokenOrigin::Endpoint(client) => {
+                let authorities = client.ca_file.iter().flat_map(Location::files);
+                authorities.chain(client.client_secret.files()).collect()
+            }
+            TokenOrigin::File(path) => vec![path.clone()],
+            TokenOrigin::Command(_) | TokenOrigin::Cloud(_) => Vec::new(),
+        },
+    }
+}

@@ -1,0 +1,67 @@
+//! `truemirror check --offline`: tests the configuration of one site and the files that it names.
+//! Must not use the network, nor open a port: a running process has them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use truemirror_config::Config;
+use truemirror_kafka::network::login::local_faults::local_faults;
+use truemirror_security::{FileError, TlsServer, read_secret};
+
+use super::named_files::clients;
+use super::report::CheckReport;
+use super::table::Findings;
+use super::{DESTINATION, literals, ports, service_access};
+
+const REMEDY: &str = "correct the table, or the file or variable that it names";
+
+/// `file` is where `config` is from.
+pub fn check_offline(config: &Config, file: &Path) -> Findings {
+    let mut report = CheckReport::default();
+    check_process(config, Some(file), &mut report);
+
+    for client in clients(config) {
+        let faults = local_faults(client.security);
+        if faults.is_empty() {
+            report.ok(client.table, client.label, client.security.protocol());
+        }
+        for fault in faults {
+            report.fail(client.table, client.label, fault.to_string(), REMEDY);
+        }
+    }
+
+    if let Err(fault) = read_takeover_port(config) {
+        report.fail(
+            "destination.takeover",
+            DESTINATION,
+            fault.to_string(),
+            REMEDY,
+        );
+    }
+    Findings::new(report, Vec::new())
+}
+
+/// The rows that `check` has with and without `--offline`.
+pub(super) fn check_process(config: &Config, file: Option<&Path>, report: &mut CheckReport) {
+    let mirrors = config.mirrors.len();
+    report.ok("configuration", "all", format!("mirrors: {mirrors}"));
+    literals::check(config, report);
+    ports::check(config, report);
+    if let Some(file) = file {
+        service_access::check(config, file, report);
+    }
+}
+
+fn read_takeover_port(config: &Config) -> Result<(), FileError> {
+    let Some(takeover) = &config.destination.takeover else {
+        return Ok(());
+    };
+
+    if let Some(tls) = &takeover.tls {
+        TlsServer::new("takeover port", tls, Arc::new(|_| {}))?;
+    }
+    if let Some(login) = &takeover.sasl {
+        read_secret(&login.password).map_err(|error| FileError::new(&error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! `check --offline`: the file, the files that it names, and who can read them.
+
+use std::fs::{self, Permissions};
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
+use std::process::Command;
+
+const LOGIN: &str = "protocol = 'SASL_PLAINTEXT'\nsasl_mechanism = 'PLAIN'\nusername = 'u'";
+const SOURCE: &str = "[mirror.source.security]";
+
+/// Checks a file that ends with `tables`, and proves that no server was called.
+fn assert_checked(dir: &Path, tables: &str, site: &str, code: i32, part: &str) {
+    let servers = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [eu, us] = servers.each_ref().map(|port| port.local_addr().unwrap());
+    let text = format!(
+        "[destination]\nname = 'us'\nbootstrap_servers = '{us}'\n\
+         [[mirror]]\nname = 'm'\ntopics.include = 't'\n\
+         [mirror.source]\nname = 'eu'\nbootstrap_servers = '{eu}'\n{tables}"
+    );
+    fs::write(dir.join("t.toml"), text.replace("SERVER", &us.to_string())).unwrap();
+
+    let output = Command::new(env!("CARGO_BIN_EXE_truemirror"))
+        .args(["check", "--offline", "--config", "t.toml"])
+        .env("TRUEMIRROR_SITE", site)
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{tables}\n{said}");
+    assert!(said.contains(part), "{tables}\n{said}");
+
+    for server in servers {
+        server.set_nonblocking(true).unwrap();
+        assert_eq!(server.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    }
+}
+
+#[test]
+fn a_wrong_file_is_named_and_exits_with_78() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("words"), "some words").unwrap();
+    let sasl = format!("{SOURCE}\nprotocol = 'SASL_PLAINTEXT'\nsasl_mechanism");
+    let oauth = format!("{sasl} = 'OAUTHBEARER'");
+    let kerberos = format!("{sasl} = 'GSSAPI'\nkerberos_principal = 'u@R'");
+    let endpoint = format!("{oauth}\noauth_token_url = 'https://SERVER'\noauth_client_id = 'c'");
+    let gone = "gone cannot be read";
+
+    for (tables, part) in [
+        ("[limits]\nmemroy = '1MiB'".to_owned(), "memroy"),
+        ("[log]\nlevel = 'a=b=c'".to_owned(), "log.level"),
+        ("[http]\ntoken_file = 'gone'".to_owned(), gone),
+        (format!("{SOURCE}\n{LOGIN}\npassword_file = 'gone'"), gone),
+        (
+            format!("[destination.security]\n{LOGIN}\npassword_env = 'NO_SUCH'"),
+            "NO_SUCH is not set",
+        ),
+        (
+            format!("{SOURCE}\nprotocol = 'SSL'\nca_file = 'words'"),
+            "(m): words",
+        ),
+        (format!("{oauth}\noauth_token_file = 'gone'"), gone),
+        (
+            format!("{oauth}\noauth_token_command = ['./words']"),
+            "no program",
+        ),
+        (
+            format!("{endpoint}\noauth_client_secret_file = 'gone'"),
+            gone,
+        ),
+        (
+            format!("{kerberos}\nkerberos_keytab_file = 'words'"),
+            "words is no keytab",
+        ),
+    ] {
+        assert_checked(dir.path(), &tables, "", 78, part);
+    }
+
+    for tables in [
+        format!("{SOURCE}\n{LOGIN}\npassword_file = 'words'"),
+        format!("{endpoint}\noauth_client_secret_file = 'words'"),
+        format!("{oauth}\noauth_token_command = ['false']"),
+    ] {
+        assert_checked(dir.path(), &tables, "", 0, "0 WARN, 0 FAIL");
+    }
+}
+
+#[test]
+fn a_pair_needs_its_site_and_only_the_files_of_that_site() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = "[site.eu]\ndestination.security.properties_file = 'gone'";
+
+    assert_checked(dir.path(), tables, "", 78, "TRUEMIRROR_SITE");
+    assert_checked(dir.path(), tables, "eu", 78, "gone cannot be read");
+    assert_checked(dir.path(), tables, "us", 0, "0 FAIL");
+}
+
+#[test]
+fn a_file_that_the_owner_of_the_directory_cannot_read_is_named() {
+    const OWNER: u32 = 54_321;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("client");
+    fs::write(&file, "security.protocol=PLAINTEXT").unwrap();
+
+    // Another user than root is the owner, and meets the refusal without a change of the user.
+    let (code, part) = if file.metadata().unwrap().uid() == 0 {
+        chown(dir.path(), Some(OWNER), Some(OWNER)).unwrap();
+        (0, "cannot read client: Permission denied")
+    } else {
+        (78, "client cannot be read")
+    };
+
+    for keys in [
+        "properties_file = 'client'".to_owned(),
+        format!("{LOGIN}\npassword_file = 'client'"),
+    ] {
+        let tables = format!("{SOURCE}\n{keys}");
+        fs::set_permissions(&file, Permissions::from_mode(0o000)).unwrap();
+        assert_checked(dir.path(), &tables, "", code, part);
+
+        fs::set_permissions(&file, Permissions::from_mode(0o444)).unwrap();
+        assert_checked(dir.path(), &tables, "", 0, "0 WARN, 0 FAIL");
+    }
+}
