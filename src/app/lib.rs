@@ -12,6 +12,7 @@ mod reload;
 mod service;
 mod signals;
 mod state_watch;
+mod systemd;
 mod verdicts;
 mod view;
 
@@ -67,7 +68,8 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
 
     let reload = Reload {
         path,
-        site: config.site.clone(),
+        applied: config.clone(),
+        waiting: None,
         hangup,
         metrics: metrics.clone(),
         configs: daemon.configs.clone(),
@@ -85,6 +87,7 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
         mirrors = config.mirrors.len(),
         "started"
     );
+    systemd::notify_ready();
 
     let outcome = tokio::select! {
         name = signals.next() => {

@@ -11,8 +11,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
-use truemirror_config::{Config, ConfigErrors};
+use truemirror_config::{Changes, Config, ConfigErrors, Mirror};
 use truemirror_host::wall_clock_ms;
+use truemirror_kafka::network::login::local_faults::local_faults;
 use truemirror_metrics::Metrics;
 
 /// Interval of checks for a changed file. Polling, because mounted files send no notifications.
@@ -29,8 +30,11 @@ struct Stamp {
 /// Watches the configuration file.
 pub(super) struct Reload {
     pub(super) path: PathBuf,
-    /// The site for which the process has read the file at its start.
-    pub(super) site: Option<String>,
+    /// The configuration whose mirrors run.
+    pub(super) applied: Config,
+    /// A newer configuration that names a file which cannot be used. A secret can arrive later than
+    /// the configuration, so each poll tries it again.
+    pub(super) waiting: Option<Config>,
     pub(super) hangup: Signal,
     pub(super) metrics: Metrics,
     pub(super) configs: mpsc::Sender<Config>,
@@ -61,31 +65,61 @@ impl Reload {
                     // Wait until the file stays unchanged: a program may still write it.
                     let is_settled = polled == last_polled;
                     last_polled = polled;
-                    if polled == loaded || !is_settled {
+                    if polled == loaded {
+                        // The log has the faults of the first try.
+                        self.apply_waiting().await.ok();
+                        continue;
+                    }
+                    if !is_settled {
                         continue;
                     }
                     loaded = polled;
                 }
             }
 
-            match self.load().await {
-                Ok(config) => {
-                    self.record_success();
-                    if self.configs.send(config).await.is_err() {
-                        return;
-                    }
-                }
-                Err(faults) => {
-                    self.metrics.config_last_reload_successful.set(0);
-                    for fault in faults.faults {
-                        error!(
-                            %fault,
-                            "configuration not reloaded, the previous configuration stays active"
-                        );
-                    }
+            if let Err(faults) = self.reload().await {
+                self.metrics.config_last_reload_successful.set(0);
+                for fault in faults {
+                    error!(
+                        %fault,
+                        "configuration not reloaded, the previous configuration stays active"
+                    );
                 }
             }
         }
+    }
+
+    async fn reload(&mut self) -> Result<(), Vec<String>> {
+        self.waiting = None;
+        match self.load().await {
+            Ok(config) => self.waiting = Some(config),
+            Err(errors) => return Err(errors.faults.iter().map(ToString::to_string).collect()),
+        }
+        self.apply_waiting().await
+    }
+
+    /// Sends the waiting configuration, if each mirror that it starts can read its files.
+    async fn apply_waiting(&mut self) -> Result<(), Vec<String>> {
+        let Some(config) = self.waiting.clone() else {
+            return Ok(());
+        };
+
+        let Changes { added, changed, .. } = self.applied.changes_to(&config);
+        let mut starting = config.mirrors.clone();
+        starting.retain(|mirror| added.contains(&mirror.name) || changed.contains(&mirror.name));
+        let faults = spawn_blocking(move || starting.iter().flat_map(file_faults).collect())
+            .await
+            .unwrap_or_else(|error| vec![error.to_string()]);
+        if !faults.is_empty() {
+            return Err(faults);
+        }
+
+        self.waiting = None;
+        self.applied = config.clone();
+        self.record_success();
+        // The receiver ends only with the process.
+        self.configs.send(config).await.ok();
+        Ok(())
     }
 
     #[expect(
@@ -116,7 +150,7 @@ impl Reload {
 
     async fn load(&self) -> Result<Config, ConfigErrors> {
         let path = self.path.clone();
-        let site = self.site.clone();
+        let site = self.applied.site.clone();
         spawn_blocking(move || Config::load(&path, site.as_deref()))
             .await
             .unwrap_or_else(|error| {
@@ -126,4 +160,10 @@ impl Reload {
                 ))
             })
     }
+}
+
+fn file_faults(mirror: &Mirror) -> impl Iterator<Item = String> {
+    let name = &mirror.name;
+    let faults = local_faults(&mirror.source.security).into_iter();
+    faults.map(move |fault| format!("mirror.source.security of {name}: {fault}"))
 }

@@ -66,6 +66,21 @@ pub(super) struct MirrorView {
 }
 
 impl MirrorView {
+    /// The line for `/readyz` while the first request to the source has no outcome.
+    fn awaited_source(&self) -> Option<String> {
+        let contact = self.source_contact.view_of_responses();
+        let has_named_its_id = self.lister.context.source.cluster_id().is_some();
+        if contact.reachable || contact.error.is_some() || has_named_its_id {
+            return None;
+        }
+
+        let name = &self.configured.name;
+        Some(format!(
+            "the source of mirror {name} has not answered yet; the process goes on without it \
+             when the request times out"
+        ))
+    }
+
     pub(super) fn work(&self) -> MirrorWork {
         MirrorWork {
             name: Arc::clone(&self.configured.name),
@@ -132,11 +147,14 @@ impl View {
         let mut missing = Vec::new();
 
         let destination = destination_view(&mirrors);
-        if !destination.reachable {
-            missing.push(match destination.error {
-                Some(error) => format!("the destination cluster cannot be reached: {error}"),
-                None => "the destination cluster has not answered yet".to_owned(),
-            });
+        // The contacts learn of the first listing only when it has ended at both clusters.
+        let has_named_its_id = |mirror: &MirrorView| mirror.destination.cluster_id().is_some();
+        if let Some(error) = destination.error {
+            missing.push(format!(
+                "the destination cluster cannot be reached: {error}"
+            ));
+        } else if !destination.reachable && !mirrors.iter().any(has_named_its_id) {
+            missing.push("the destination cluster has not answered yet".to_owned());
         }
         if !self.states.is_ready() {
             missing.push("the state topic is not loaded yet".to_owned());
@@ -149,6 +167,11 @@ impl View {
             .iter()
             .map(|mirror| (&*mirror.configured.name, mirror.topics.borrow().known));
         missing.extend(unknown_work(may_lead, knows_topics));
+
+        // A silent source is no obstacle, but the conditions above wait for its first listing.
+        if !missing.is_empty() {
+            missing.extend(mirrors.iter().filter_map(MirrorView::awaited_source));
+        }
         missing
     }
 

@@ -2,9 +2,12 @@
 
 mod config_file;
 mod distance;
+mod from_mirrormaker;
 mod grants;
 mod init;
+mod offline;
 mod operator;
 mod properties_file;
 mod run;
+mod service;
 mod user;
