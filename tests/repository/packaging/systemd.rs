@@ -16,7 +16,7 @@ fn path() -> PathBuf {
 
 /// The settings in force, as (name, value).
 fn settings() -> Vec<(String, String)> {
-    let text = fs::read_to_string(path()).unwrap();
+    let text = fs::read_to_string(path()).unwrap().replace("\\\n", " ");
     let lines = text.lines().filter(|line| !line.starts_with(['#', '[']));
     lines
         .filter(|line| !line.is_empty())
@@ -49,6 +49,7 @@ fn the_process_is_kept_from_what_it_does_not_need() {
         "LimitCORE=0",
         "ExecReload=/bin/kill -HUP $MAINPID",
         "Restart=on-failure",
+        "Type=notify",
     ] {
         let (name, value) = wanted.split_once('=').unwrap();
         let found = settings
@@ -83,6 +84,16 @@ fn it_starts_the_daemon_and_not_again_where_that_does_not_help() {
         only("RestartPreventExitStatus"),
         format!("{} {}", exit::USAGE, exit::BAD_CONFIG)
     );
+}
+
+#[test]
+fn a_reload_tests_the_file_of_the_daemon_before_the_signal() {
+    let settings = settings();
+    let first = |name: &str| &settings.iter().find(|(found, _)| found == name).unwrap().1;
+
+    let check = first("ExecStart").replace(" run ", " check --offline ");
+    assert!(first("ExecReload").ends_with(&check), "{settings:?}");
+    CommandLine::try_parse_from(check.split(' ')).unwrap();
 }
 
 /// The system calls of a name in a filter: of a group such as `@ipc`, or the call itself.
