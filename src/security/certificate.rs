@@ -14,6 +14,7 @@ use truemirror_domain::error_chain::chain;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
+use super::key_pair::with_public_point;
 use super::secret::{Secret, read_secret};
 use super::store::{self, Chain};
 use super::watched::FileError;
@@ -77,7 +78,12 @@ pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
     let location = &identity.cert_file;
     let bytes = read_content(location)?;
     if !store::is_store(&bytes) {
-        return Ok((pem_certificates(location, &bytes)?, read_key(identity)?));
+        let certificates = pem_certificates(location, &bytes)?;
+        let mut key = read_key(identity)?;
+        if let Some(our_certificate) = certificates.first() {
+            key = with_public_point(key, our_certificate);
+        }
+        return Ok((certificates, key));
     }
 
     let password = read_password(location, location.password())?;

@@ -5,6 +5,7 @@
 mod certificate;
 mod connection_limit;
 mod jks;
+mod key_pair;
 mod secret;
 mod store;
 mod subject;

@@ -3,13 +3,11 @@
 
 use p12_keystore::error::Error as Pkcs12Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
-use x509_parser::der_parser::ber::BerObjectContent;
-use x509_parser::der_parser::parse_der;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
 use super::jks::{self, Jks};
+use super::key_pair::with_public_point;
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";
@@ -90,10 +88,8 @@ pub(super) fn identity(
     };
 
     let our_certificate = chain.first().ok_or("has a key without a certificate")?;
-    let key = match with_public_key(&key, our_certificate) {
-        Some(complete) => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(complete)),
-        None => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec())),
-    };
+    let key = PrivatePkcs8KeyDer::from(key.to_vec());
+    let key = with_public_point(key.into(), our_certificate);
     Ok((chain, key))
 }
 
@@ -193,49 +189,6 @@ fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<
             .find(|issuer| issuer.cert.subject() == bag.cert.issuer());
     }
     chain
-}
-
-/// An EC key in the form SEC1, with the public key of its certificate: Java leaves the public key
-/// out, and ring needs it. `None` for other keys.
-fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
-    const BIT_STRING: u8 = 0x03;
-    const OCTET_STRING: u8 = 0x04;
-    const SEQUENCE: u8 = 0x30;
-    const PUBLIC_KEY_FIELD: u8 = 0xa1;
-    const VERSION_1: &[u8] = &[2, 1, 1];
-
-    // The third field of PKCS #8 wraps the EC key, whose second field is the private number.
-    let (_, wrapper) = parse_der(pkcs8).ok()?;
-    let wrapped = wrapper.as_sequence().ok()?.get(2)?.as_slice().ok()?;
-    let (_, ec_key) = parse_der(wrapped).ok()?;
-    let BerObjectContent::OctetString(private) = ec_key.as_sequence().ok()?.get(1)?.content else {
-        return None;
-    };
-
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let public: &[u8] = &parsed.public_key().subject_public_key.data;
-
-    let private = Zeroizing::new(der_element(OCTET_STRING, &[private])?);
-    let public = der_element(BIT_STRING, &[&[0], public])?;
-    let public = der_element(PUBLIC_KEY_FIELD, &[public.as_slice()])?;
-    der_element(
-        SEQUENCE,
-        &[VERSION_1, private.as_slice(), public.as_slice()],
-    )
-}
-
-/// An element of DER with at most 255 bytes of content.
-fn der_element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
-    let length = u8::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).ok()?;
-    let mut bytes = Vec::with_capacity(usize::from(length).saturating_add(3));
-    bytes.push(tag);
-    // A length from 128 on follows a byte that counts its bytes.
-    bytes.extend((length >= 0x80).then_some(0x81_u8));
-    bytes.push(length);
-    for part in parts {
-        bytes.extend_from_slice(part);
-    }
-    Some(bytes)
 }
 
 /// True if the bytes are a JKS store that opens with `password` and has exactly one key.

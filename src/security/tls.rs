@@ -15,6 +15,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
 use super::certificate::{CertificateFacts, has_locked_key, read_certificates, read_chain};
+use super::key_pair::{SUPPORTED_KEYS, has_unsupported_key};
 use super::store::Chain;
 use super::subject::subject;
 use super::tls_error::TlsError;
@@ -67,6 +68,12 @@ impl TlsClient {
             .connect(name, stream)
             .await
             .map_err(|error| TlsError::of(error, self.shows_certificate))
+    }
+
+    /// Why the files cannot be used. Blocks while the file system does.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<FileError> {
+        self.config.read().err()
     }
 
     /// The subject of our certificate as a broker names it; `None` if there is no certificate, or
@@ -241,6 +248,13 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
             Outdated::Version1
         )));
     }
+    if chain.first().is_some_and(|ours| has_unsupported_key(ours)) {
+        return Err(FileError::of(format!(
+            "the certificate in {} has a kind of key that truemirror does not support: use \
+             {SUPPORTED_KEYS}",
+            identity.cert_file
+        )));
+    }
 
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
         on_read(&facts);
@@ -293,6 +307,37 @@ mod tests {
     use truemirror_config::Security;
 
     use super::*;
+
+    /// Makes a server of two files of `tests/data/stores`.
+    fn server_of(certificate: &str, key: &str) -> Result<(), String> {
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/stores");
+        let tls = ServerTls {
+            identity: Identity {
+                cert_file: stores.join(certificate).into(),
+                key_file: stores.join(key).into(),
+                key_password: None,
+            },
+            client_ca_file: None,
+        };
+        let server = TlsServer::new("listener", &tls, Arc::new(|_| {}));
+        server.map(drop).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_ec_key_without_its_public_point_fits_only_its_own_certificate() {
+        for key in ["ec-256.pem", "ec-256-sec1.pem"] {
+            assert_eq!(server_of("ec-256.pem", key), Ok(()), "{key}");
+
+            let said = server_of("ca.pem", key).unwrap_err();
+            assert!(said.contains("do not belong together"), "{said}");
+        }
+    }
+
+    #[test]
+    fn an_unsupported_curve_is_not_called_a_wrong_pair() {
+        let said = server_of("ec-521.pem", "ec-521.pem").unwrap_err();
+        assert!(said.ends_with(SUPPORTED_KEYS), "{said}");
+    }
 
     #[test]
     fn a_store_and_its_password_are_read_again_after_a_change() {

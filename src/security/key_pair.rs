@@ -1,0 +1,105 @@
+//! Gives a private key the form that ring needs, and knows the keys that ring cannot use. Must not
+//! read files.
+
+use std::ops::RangeInclusive;
+
+use rustls::pki_types::{PrivateKeyDer, PrivateSec1KeyDer};
+use x509_parser::der_parser::ber::BerObjectContent;
+use x509_parser::der_parser::parse_der;
+use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_SIG_ED25519};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::public_key::PublicKey;
+use zeroize::{Zeroize as _, Zeroizing};
+
+/// The keys with which ring signs, in words.
+pub(super) const SUPPORTED_KEYS: &str =
+    "RSA with 2048 to 4096 bits, EC with P-256 or P-384, or Ed25519";
+
+/// The lengths of these RSA keys in DER, which can put a zero in front.
+const MODULUS_BYTES: RangeInclusive<usize> = 256..=513;
+
+/// True if the certificate is for a key that is none of [`SUPPORTED_KEYS`].
+pub(super) fn has_unsupported_key(certificate: &[u8]) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
+        return false;
+    };
+
+    let algorithm = &certificate.public_key().algorithm;
+    match certificate.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) => !MODULUS_BYTES.contains(&key.modulus.len()),
+        Ok(PublicKey::EC(_)) => {
+            let curve = algorithm.parameters.as_ref();
+            let curve = curve.and_then(|curve| curve.as_oid().ok());
+            curve.is_none_or(|curve| curve != OID_EC_P256 && curve != OID_NIST_EC_P384)
+        }
+        _ => algorithm.algorithm != OID_SIG_ED25519,
+    }
+}
+
+/// Gives an EC key the public point of its certificate: Java leaves the point out, and ring needs
+/// it. This hides no wrong pair, because ring computes the point again and compares both.
+pub(super) fn with_public_point(
+    mut key: PrivateKeyDer<'static>,
+    certificate: &[u8],
+) -> PrivateKeyDer<'static> {
+    let complete = private_number(&key).and_then(|private| ec_key(private, certificate));
+    let Some(complete) = complete else {
+        return key;
+    };
+
+    key.zeroize();
+    PrivateSec1KeyDer::from(complete).into()
+}
+
+/// `None` if the key is no EC key.
+fn private_number<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
+    // The third field of PKCS #8 wraps the form SEC1, whose second field is the private number.
+    let sec1 = match key {
+        PrivateKeyDer::Pkcs8(_) => octets_of_field(key.secret_der(), 2)?,
+        PrivateKeyDer::Sec1(_) => key.secret_der(),
+        _ => return None,
+    };
+    octets_of_field(sec1, 1)
+}
+
+fn octets_of_field(sequence: &[u8], index: usize) -> Option<&[u8]> {
+    let (_, fields) = parse_der(sequence).ok()?;
+    match fields.as_sequence().ok()?.get(index)?.content {
+        BerObjectContent::OctetString(octets) => Some(octets),
+        _ => None,
+    }
+}
+
+/// An EC key in the form SEC1.
+fn ec_key(private: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    const BIT_STRING: u8 = 0x03;
+    const OCTET_STRING: u8 = 0x04;
+    const SEQUENCE: u8 = 0x30;
+    const PUBLIC_KEY_FIELD: u8 = 0xa1;
+    const VERSION_1: &[u8] = &[2, 1, 1];
+
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let public: &[u8] = &parsed.public_key().subject_public_key.data;
+
+    let private = Zeroizing::new(der_element(OCTET_STRING, &[private])?);
+    let public = der_element(BIT_STRING, &[&[0], public])?;
+    let public = der_element(PUBLIC_KEY_FIELD, &[public.as_slice()])?;
+    der_element(
+        SEQUENCE,
+        &[VERSION_1, private.as_slice(), public.as_slice()],
+    )
+}
+
+/// An element of DER with at most 255 bytes of content.
+fn der_element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
+    let length = u8::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).ok()?;
+    let mut bytes = Vec::with_capacity(usize::from(length).saturating_add(3));
+    bytes.push(tag);
+    // A length from 128 on follows a byte that counts its bytes.
+    bytes.extend((length >= 0x80).then_some(0x81_u8));
+    bytes.push(length);
+    for part in parts {
+        bytes.extend_from_slice(part);
+    }
+    Some(bytes)
+}
