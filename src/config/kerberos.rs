@@ -7,6 +7,7 @@ use crate::client_settings::Settings;
 use crate::document::Section;
 
 const DEFAULT_SERVICE: &str = "kafka";
+pub(crate) const KDCS: &str = "kerberos_kdcs";
 
 /// A principal, and the keytab with its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,16 +44,29 @@ fn read_keys(section: &Section<'_>) -> Option<KerberosLogin> {
     let principal = section.optional_text("kerberos_principal");
     let file = section.optional_text("kerberos_keytab_file");
     let service = section.text("kerberos_service_name", DEFAULT_SERVICE).text;
-    let kdcs = section.texts("kerberos_kdcs", &[]);
+    let kdcs = read_kdcs(section);
 
     Some(KerberosLogin {
         principal: principal?.text,
         keytab: Keytab {
             file: file?.text.into(),
             service,
-            kdcs: kdcs.into_iter().map(|kdc| kdc.text).collect(),
+            kdcs,
         },
     })
+}
+
+pub(crate) fn read_kdcs(section: &Section<'_>) -> Vec<String> {
+    let kdcs = section.texts(KDCS, &[]);
+    kdcs.into_iter().map(|kdc| kdc.text).collect()
+}
+
+/// Java takes the name of a keytab also with its type in front.
+fn keytab_path(name: &str) -> PathBuf {
+    match name.split_once(':') {
+        Some((kind, path)) if kind.eq_ignore_ascii_case("FILE") => path.into(),
+        _ => name.into(),
+    }
 }
 
 pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLogin> {
@@ -65,6 +79,8 @@ pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLog
         "storeKey",
         "doNotPrompt",
         "useTicketCache",
+        "ticketCache",
+        "isInitiator",
         "renewTGT",
         "renewTicket",
         "refreshKrb5Config",
@@ -83,7 +99,7 @@ pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLog
     Some(KerberosLogin {
         principal: principal?.text.as_str().to_owned(),
         keytab: Keytab {
-            file: file?.text.trim_start_matches("file:").into(),
+            file: keytab_path(&file?.text),
             service: service.to_owned(),
             kdcs: Vec::new(),
         },

@@ -33,6 +33,7 @@ pub(super) fn read_security(section: &Section<'_>) -> Security {
 /// Reads a table that leaves the settings to the properties file of a Kafka client.
 fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>) -> Security {
     let login = read_login_beside_file(section);
+    let kdcs = kerberos::read_kdcs(section);
     section.refuse_others(
         "properties_file is also set, allowed: all settings in that file, or all in this table",
     );
@@ -41,7 +42,7 @@ fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>
 
     let faults: Vec<String> = match Properties::read(file) {
         Ok(properties) => match client_properties::read(file, &properties, &prefix, login) {
-            Ok(security) => return security,
+            Ok(security) => return with_kdcs(section, security, kdcs),
             Err(errors) => errors.faults.iter().map(ToString::to_string).collect(),
         },
         Err(error) => vec![error.to_string()],
@@ -50,6 +51,17 @@ fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>
         section.report_at_value(PROPERTIES_FILE, &fault);
     }
     Security::default()
+}
+
+/// A properties file has no key for the KDCs, so the table may name them.
+fn with_kdcs(section: &Section<'_>, mut security: Security, kdcs: Vec<String>) -> Security {
+    if let Some(Sasl::Kerberos(login)) = &mut security.sasl {
+        login.keytab.kdcs = kdcs;
+    } else if section.has(kerberos::KDCS) {
+        let message = "has no effect without sasl.mechanism=GSSAPI in properties_file";
+        section.report_at_value(kerberos::KDCS, message);
+    }
+    security
 }
 
 /// A client may have its login in a JAAS file, which truemirror does not read.

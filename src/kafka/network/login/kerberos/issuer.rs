@@ -1,75 +1,37 @@
-//! Gets the tickets of services from the KDCs, with one ticket-granting ticket for all of them.
-//! Must not keep the ticket of a service.
+//! Gets the tickets of services from the KDCs, with one ticket-granting ticket for each realm. Must
+//! not keep the ticket of a service.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_config::{Keytab, read_limited};
+use truemirror_config::Keytab;
 use truemirror_host::wall_clock;
 
-use super::kdc::{self, Kdcs};
+use super::credentials::Credentials;
+use super::kdc::{Answer, Kdcs, is_same_kdc};
 use super::kept_ticket::{KeptTicket, NoTicket};
-use super::keytab;
-use super::messages::{Key, MessageError, Ticket, TicketRequest};
+use super::messages::{self, Lookup, MessageError, Terms, Ticket, TicketRequest};
+
+/// Ends a circle of KDCs that refer to each other.
+const MOST_REFERRALS: usize = 10;
 
 pub(super) struct Issuer {
     pub(super) principal: String,
     pub(super) keytab: Keytab,
     pub(super) kdcs: Kdcs,
-    /// The lock is held during the request, so a wrong key costs one refusal for all brokers.
-    granting: tokio::sync::Mutex<KeptTicket>,
+    /// The ticket-granting tickets, by the realm that takes them.
+    granting: Mutex<BTreeMap<String, GrantingTicket>>,
 }
 
-/// The key from the keytab, with its principal and the KDCs of its realm.
-struct Credentials {
-    /// The principal without its realm.
-    name: String,
-    realm: String,
-    key: Key,
-    kdcs: Vec<String>,
-}
+/// The lock is held during the request, so a wrong key costs one refusal for all brokers.
+type GrantingTicket = Arc<tokio::sync::Mutex<KeptTicket>>;
 
-impl Credentials {
-    /// Blocks while the file system does. The files are read for each ticket, so that a new keytab
-    /// needs no restart.
-    fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
-        let file = settings.file.display();
-        let bytes = read_limited(&settings.file, kdc::LARGEST_BYTES)
-            .map_err(|error| format!("{file} cannot be read: {error}"))?;
-        let (principal, key) =
-            keytab::key_of(&bytes, principal).map_err(|why| format!("{file} {why}"))?;
-        let (name, realm) = principal.rsplit_once('@').unwrap_or_default();
-
-        let kdcs = if settings.kdcs.is_empty() {
-            kdc::configured(realm)
-        } else {
-            settings.kdcs
-        };
-        if kdcs.is_empty() {
-            return Err(
-                "krb5.conf names no KDC for this realm: correct the realm, or set \
-                        KRB5_CONFIG or kerberos_kdcs"
-                    .to_owned(),
-            );
-        }
-
-        Ok(Self {
-            name: name.to_owned(),
-            realm: realm.to_owned(),
-            key,
-            kdcs,
-        })
-    }
-
-    /// Explains the error of a request for the ticket of `service`.
-    fn explain(&self, error: MessageError, service: &str) -> NoTicket {
-        NoTicket::Other(error.explain(&format!("{service}@{}", self.realm)))
-    }
-}
-
-/// A nonce of 31 bits, which is the same number for a KDC that reads it with a sign.
-fn random_nonce() -> u32 {
-    rand::random::<u32>() >> 1
+/// The requests for the ticket of one service.
+struct Search<'i> {
+    issuer: &'i Issuer,
+    credentials: Credentials,
 }
 
 impl Issuer {
@@ -78,28 +40,28 @@ impl Issuer {
         Self {
             principal: principal.to_owned(),
             keytab,
-            kdcs: Kdcs::new(timeout),
-            granting: tokio::sync::Mutex::default(),
+            kdcs: Kdcs::new(timeout, messages::is_out_of_service),
+            granting: Mutex::default(),
         }
     }
 
+    /// Reads the files for each ticket, so that a new keytab needs no restart.
     pub(super) async fn ticket_for(&self, service: &str) -> Result<Ticket, NoTicket> {
-        let credentials = self.read_credentials().await.map_err(NoTicket::Other)?;
-        let granting = self.granting_ticket(&credentials).await?;
+        let search = Search {
+            issuer: self,
+            credentials: self.read_credentials().await.map_err(NoTicket::Other)?,
+        };
+        let (_, host) = service.rsplit_once('/').unwrap_or_default();
 
-        let explain = |error| credentials.explain(error, service);
-        let realm = &credentials.realm;
-        let request =
-            TicketRequest::for_service(service, realm, granting, wall_clock(), random_nonce())
-                .map_err(explain)?;
-        let reply = self.kdcs.ask(&credentials.kdcs, &request.bytes).await;
-        let ticket = request.ticket(&reply.map_err(NoTicket::KdcsSilent)?);
-
-        // The realm may have a new key, under which the ticket-granting ticket is worthless.
-        if ticket.is_err() {
-            *self.granting.lock().await = KeptTicket::default();
+        let mut refusals = Vec::new();
+        for realm in search.credentials.realms_of(host) {
+            match search.service_ticket(service, realm).await {
+                Err(NoTicket::Other(why)) => refusals.push(why),
+                ticket_or_silence => return ticket_or_silence,
+            }
         }
-        ticket.map_err(explain)
+        refusals.dedup();
+        Err(NoTicket::Other(refusals.join("; ")))
     }
 
     async fn read_credentials(&self) -> Result<Credentials, String> {
@@ -109,31 +71,171 @@ impl Issuer {
         read.await.map_err(|error| error.to_string())?
     }
 
-    async fn granting_ticket(&self, credentials: &Credentials) -> Result<Ticket, NoTicket> {
-        let mut kept = self.granting.lock().await;
+    fn granting(&self) -> MutexGuard<'_, BTreeMap<String, GrantingTicket>> {
+        self.granting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The kept ticket-granting ticket for `realm`. Runs `request` only if a new one is due.
+    async fn kept_or(
+        &self,
+        realm: &str,
+        request: impl Future<Output = Result<Ticket, NoTicket>> + Send,
+    ) -> Result<Ticket, NoTicket> {
+        let kept = Arc::clone(self.granting().entry(realm.to_owned()).or_default());
+        let mut kept = kept.lock().await;
 
         let requested_at = Instant::now();
         if kept.needs_request(requested_at) {
-            let outcome = self.request_granting_ticket(credentials).await;
+            let outcome = request.await;
             kept.take(outcome, requested_at, Instant::now(), rand::random());
         }
         kept.ticket(Instant::now()).cloned()
     }
+}
 
-    async fn request_granting_ticket(&self, credentials: &Credentials) -> Result<Ticket, NoTicket> {
-        let Credentials {
-            name,
-            realm,
-            key,
-            kdcs,
-        } = credentials;
-        let explain = |error| credentials.explain(error, &format!("krbtgt/{realm}"));
+fn explain(error: MessageError, service: &str, realm: &str) -> NoTicket {
+    NoTicket::Other(error.explain(&format!("{service}@{realm}")))
+}
 
-        let request =
-            TicketRequest::initial(name, realm, key.clone(), wall_clock(), random_nonce())
-                .map_err(explain)?;
-        let reply = self.kdcs.ask(kdcs, &request.bytes).await;
-        let ticket = request.ticket(&reply.map_err(NoTicket::KdcsSilent)?);
-        ticket.map_err(explain)
+impl Search<'_> {
+    async fn service_ticket(&self, service: &str, realm: &str) -> Result<Ticket, NoTicket> {
+        let granting = if realm == self.credentials.account.realm {
+            self.our_granting_ticket().await?
+        } else {
+            self.issuer.kept_or(realm, self.cross_to(realm)).await?
+        };
+        self.follow_referrals(service, granting).await
+    }
+
+    async fn our_granting_ticket(&self) -> Result<Ticket, NoTicket> {
+        let realm = &self.credentials.account.realm;
+        self.issuer.kept_or(realm, self.authenticate()).await
+    }
+
+    /// Gets a ticket-granting ticket with a key of the keytab.
+    #[truemirror_host::boxed]
+    async fn authenticate(&self) -> Result<Ticket, NoTicket> {
+        let kdcs = self.kdcs(&self.credentials.account.realm)?;
+        let (kdc, outcome) = self.authenticate_at(&kdcs).await?;
+
+        // A replica may not have the new key yet. The primary is not asked twice, because it counts
+        // each wrong key.
+        let primaries = self.credentials.primary_kdcs();
+        if outcome.is_err()
+            && !primaries.is_empty()
+            && !primaries.iter().any(|primary| is_same_kdc(primary, &kdc))
+            && let Ok((_, of_primary)) = self.authenticate_at(&primaries).await
+        {
+            return of_primary;
+        }
+        outcome
+    }
+
+    /// The KDC that has answered, with its ticket or its refusal.
+    async fn authenticate_at(
+        &self,
+        kdcs: &[String],
+    ) -> Result<(String, Result<Ticket, NoTicket>), NoTicket> {
+        let account = &self.credentials.account;
+        let (name, realm) = (&account.name, &account.realm);
+        let explain = |error| explain(error, &messages::granting_service(realm), realm);
+
+        // Trying one key after the other could lock the account, so the KDC names the type.
+        let question = messages::key_type_question(name, realm, &self.terms()).map_err(explain)?;
+        let answer = self.ask(kdcs, &question).await?;
+        let named = messages::named_key_types(&answer.bytes);
+        let key = match self.credentials.key_among(&named) {
+            Ok(key) => key.clone(),
+            Err(why) => return Ok((answer.kdc, Err(NoTicket::Other(why)))),
+        };
+
+        let request = TicketRequest::initial(name, realm, key, self.terms()).map_err(explain)?;
+        let answer = self.ask(kdcs, &request.bytes).await?;
+        Ok((answer.kdc, request.ticket(&answer.bytes).map_err(explain)))
+    }
+
+    /// Gets the ticket-granting ticket of a realm that trusts ours.
+    #[truemirror_host::boxed]
+    async fn cross_to(&self, realm: &str) -> Result<Ticket, NoTicket> {
+        let Credentials { account, conf, .. } = &self.credentials;
+        let mut way = conf.realms_between(&account.realm, realm);
+        way.push(realm);
+
+        let mut granting = self.our_granting_ticket().await?;
+        for next in way {
+            let service = messages::granting_service(next);
+            granting = self.follow_referrals(&service, granting).await?;
+        }
+        Ok(granting)
+    }
+
+    /// Begins with a ticket-granting ticket. A KDC that lacks the service may answer with the
+    /// ticket-granting ticket of a realm that is nearer to it (RFC 4120, 3.3.1; RFC 6806, 8).
+    #[truemirror_host::boxed]
+    async fn follow_referrals(&self, service: &str, granting: Ticket) -> Result<Ticket, NoTicket> {
+        let mut ticket = granting;
+        for _ in 0..MOST_REFERRALS {
+            ticket = self.ticket_or_referral(service, &ticket).await?;
+            if ticket.service == service {
+                return Ok(ticket);
+            }
+        }
+
+        Err(NoTicket::Other(format!(
+            "the KDCs have passed the request for {service} on {MOST_REFERRALS} times: name the \
+             broker's realm in [domain_realm] of krb5.conf, and the way there in [capaths]"
+        )))
+    }
+
+    async fn ticket_or_referral(
+        &self,
+        service: &str,
+        granting: &Ticket,
+    ) -> Result<Ticket, NoTicket> {
+        let realm = messages::granted_realm(&granting.service).unwrap_or_default();
+        let kdcs = self.kdcs(realm)?;
+        let explain = |error| explain(error, service, realm);
+
+        // The exact name comes first, because old KDCs refuse the request for a referral.
+        let request = |lookup| {
+            TicketRequest::for_service(service, realm, lookup, granting, &self.terms())
+                .map_err(explain)
+        };
+        let exact = request(Lookup::Exact)?;
+        let answer = self.ask(&kdcs, &exact.bytes).await?;
+        let refusal = match exact.ticket(&answer.bytes) {
+            Ok(ticket) => return Ok(ticket),
+            Err(refusal) => refusal,
+        };
+
+        if !refusal.is_unknown_service() {
+            // The realm may have a new key, under which the ticket-granting ticket is worthless.
+            self.issuer.granting().remove(realm);
+            return Err(explain(refusal));
+        }
+
+        let referring = request(Lookup::AnyRealm)?;
+        let answer = self.ask(&kdcs, &referring.bytes).await?;
+        referring
+            .ticket(&answer.bytes)
+            .map_err(|_| explain(refusal))
+    }
+
+    fn kdcs(&self, realm: &str) -> Result<Vec<String>, NoTicket> {
+        self.credentials.kdcs(realm).map_err(NoTicket::Other)
+    }
+
+    async fn ask(&self, kdcs: &[String], message: &[u8]) -> Result<Answer, NoTicket> {
+        let answer = self.issuer.kdcs.ask(kdcs, message).await;
+        answer.map_err(NoTicket::KdcsSilent)
+    }
+
+    fn terms(&self) -> Terms {
+        Terms {
+            key_types: self.credentials.key_types().to_vec(),
+            now: wall_clock(),
+            // 31 bits are the same number for a KDC that reads them with a sign.
+            nonce: rand::random::<u32>() >> 1,
+        }
     }
 }

@@ -1,144 +1,160 @@
-//! Finds the KDCs of a realm, and sends them a message over TCP. Must not know the message.
+//! Sends a message over TCP to the KDCs of a realm, until one answers. Must not know the message.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
-use truemirror_config::{decode, read_limited};
 
-pub(super) const LARGEST_BYTES: usize = 1 << 20;
+const LARGEST_BYTES: usize = 1 << 20;
 
 /// After this time the next KDC gets the message too, as with MIT's library.
 const NEXT_KDC_DELAY: Duration = Duration::from_secs(1);
 
-/// The KDCs in the files of `KRB5_CONFIG`. Blocks while the file system does.
-pub(super) fn configured(realm: &str) -> Vec<String> {
-    let paths = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| "/etc/krb5.conf".to_owned());
-    let files = paths
-        .split(':')
-        .filter_map(|path| read_limited(Path::new(path), LARGEST_BYTES).ok());
-    files
-        .flat_map(|bytes| listed(&decode(&bytes).unwrap_or_default(), realm))
-        .collect()
-}
-
-/// The KDCs of `realm` in the text of a `krb5.conf`.
-fn listed(text: &str, realm: &str) -> Vec<String> {
-    let mut open_blocks = Vec::new();
-    let mut kdcs = Vec::new();
-
-    let lines = text.lines().map(str::trim);
-    for line in lines.filter(|line| !line.starts_with(['#', ';'])) {
-        let setting = line.split_once('=');
-        match setting.map(|(key, value)| (key.trim(), value.trim())) {
-            Some((name, "{")) => open_blocks.push(name),
-            Some(("kdc", address)) if open_blocks == [realm] => {
-                kdcs.push(address.trim_start_matches("tcp/").to_owned());
-            }
-            None if line.starts_with('}') => {
-                open_blocks.pop();
-            }
-            _ => {}
-        }
-    }
-    kdcs
-}
-
-/// Asks the KDCs of one realm, and remembers which one answers.
+/// Asks KDCs, and remembers which ones answer.
 pub(super) struct Kdcs {
     /// The time limit of one KDC.
     limit: Duration,
-    /// The KDCs of the last message. The last one that has answered comes first.
-    order: Mutex<Vec<String>>,
+    /// True for a response that leaves the message to the next KDC.
+    is_out_of_service: fn(&[u8]) -> bool,
+    memory: Mutex<Memory>,
+}
+
+#[derive(Default)]
+struct Memory {
+    /// The KDCs of the last message.
+    listed: Vec<String>,
+    /// Of each list, the KDC that has answered last.
+    preferred: BTreeSet<String>,
+}
+
+impl Memory {
+    fn order(&self) -> Vec<String> {
+        let mut order = self.listed.clone();
+        order.sort_by_key(|kdc| !self.preferred.contains(kdc));
+        order
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Answer {
+    pub(super) kdc: String,
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Kdcs {
-    pub(super) fn new(limit: Duration) -> Self {
+    pub(super) fn new(limit: Duration, is_out_of_service: fn(&[u8]) -> bool) -> Self {
         Self {
             limit,
-            order: Mutex::default(),
+            is_out_of_service,
+            memory: Mutex::default(),
         }
     }
 
     /// The KDCs of the last message, in the order in which they are asked.
     pub(super) fn names(&self) -> Vec<String> {
-        self.order().clone()
+        self.memory().order()
     }
 
-    /// The first response of any of `listed`. The error names each KDC with its failure.
-    pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Vec<u8>, String> {
-        let preferred = self.order().first().cloned();
-        let kdcs = self.put_first(preferred.as_ref(), listed);
+    /// The first answer of any of `listed`. The error names each KDC with its failure.
+    pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Answer, String> {
+        let order = {
+            let mut memory = self.memory();
+            memory.listed = listed.to_vec();
+            memory.order()
+        };
 
-        let mut unasked = kdcs.iter();
-        let mut asked = FuturesUnordered::new();
-        let mut failures = Vec::new();
-        loop {
-            if let Some(kdc) = unasked.next() {
-                asked.push(async move {
-                    let outcome = timeout(self.limit, exchange(kdc, message)).await;
-                    (
-                        kdc,
-                        outcome.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
-                    )
-                });
-            }
+        let attempts = Vec::from_iter(order.into_iter().map(|kdc| self.ask_one(kdc, message)));
+        let answer = first_success(attempts).await;
+        let answer = answer.map_err(|failures| failures.join("; "))?;
 
-            let ended = tokio::select! {
-                biased;
-                ended = asked.next() => ended,
-                () = sleep(NEXT_KDC_DELAY) => continue,
-            };
-            match ended {
-                Some((kdc, Ok(response))) => {
-                    self.put_first(Some(kdc), listed);
-                    return Ok(response);
-                }
-                Some((kdc, Err(error))) => failures.push(format!("{kdc}: {error}")),
-                None => return Err(failures.join("; ")),
-            }
+        let mut memory = self.memory();
+        memory.preferred.retain(|kdc| !listed.contains(kdc));
+        memory.preferred.insert(answer.kdc.clone());
+        Ok(answer)
+    }
+
+    async fn ask_one(&self, kdc: String, message: &[u8]) -> Result<Answer, String> {
+        let outcome = timeout(self.limit, self.ask_addresses(&kdc, message)).await;
+        match outcome {
+            Ok(Ok(bytes)) => Ok(Answer { kdc, bytes }),
+            Ok(Err(error)) => Err(format!("{kdc}: {error}")),
+            Err(_) => Err(format!("{kdc}: timed out")),
         }
     }
 
-    /// Stores and returns the order of `listed` in which `first` leads.
-    fn put_first(&self, first: Option<&String>, listed: &[String]) -> Vec<String> {
-        let mut order = listed.to_vec();
-        order.sort_by_key(|kdc| Some(kdc) != first);
-        self.order().clone_from(&order);
-        order
+    /// One name can stand for the KDCs of all sites, as that of a domain of Active Directory does.
+    async fn ask_addresses(&self, kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
+        let addresses = lookup_host(with_port(kdc)).await?;
+        let attempts = Vec::from_iter(addresses.map(|address| self.exchange(address, message)));
+
+        first_success(attempts).await.map_err(|mut failures| {
+            let last = failures.pop();
+            last.unwrap_or_else(|| io::Error::other("the name has no address"))
+        })
     }
 
-    fn order(&self) -> MutexGuard<'_, Vec<String>> {
-        self.order.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn exchange(&self, address: SocketAddr, message: &[u8]) -> io::Result<Vec<u8>> {
+        let mut stream = TcpStream::connect(address).await?;
+        let length = u32::try_from(message.len()).map_err(io::Error::other)?;
+        stream
+            .write_all(&[&length.to_be_bytes(), message].concat())
+            .await?;
+
+        let length = usize::try_from(stream.read_u32().await?).unwrap_or(usize::MAX);
+        if length > LARGEST_BYTES {
+            return Err(io::Error::other("it is no KDC"));
+        }
+
+        let mut response = vec![0; length];
+        stream.read_exact(&mut response).await?;
+        if (self.is_out_of_service)(&response) {
+            return Err(io::Error::other("it is out of service"));
+        }
+        Ok(response)
+    }
+
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn exchange(kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn is_same_kdc(one: &str, other: &str) -> bool {
+    with_port(one).eq_ignore_ascii_case(&with_port(other))
+}
+
+fn with_port(kdc: &str) -> String {
     let has_port = kdc.contains(':') && !kdc.ends_with(']');
     let port = if has_port { "" } else { ":88" };
-    let mut stream = TcpStream::connect(format!("{kdc}{port}")).await?;
+    format!("{kdc}{port}")
+}
 
-    let length = u32::try_from(message.len()).map_err(io::Error::other)?;
-    stream
-        .write_all(&[&length.to_be_bytes(), message].concat())
-        .await?;
+/// Starts the next attempt after a failure or after [`NEXT_KDC_DELAY`]. The earlier ones go on.
+async fn first_success<T: Send, E: Send>(
+    attempts: Vec<impl Future<Output = Result<T, E>> + Send>,
+) -> Result<T, Vec<E>> {
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut failures = Vec::new();
+    loop {
+        running.extend(waiting.next());
 
-    let length = stream.read_u32().await?;
-    if !usize::try_from(length).is_ok_and(|length| length <= LARGEST_BYTES) {
-        return Err(io::Error::other("it is no KDC"));
+        let ended = tokio::select! {
+            biased;
+            ended = running.next() => ended,
+            () = sleep(NEXT_KDC_DELAY) => continue,
+        };
+        match ended {
+            Some(Ok(success)) => return Ok(success),
+            Some(Err(failure)) => failures.push(failure),
+            None => return Err(failures),
+        }
     }
-
-    let mut response = Vec::new();
-    stream
-        .take(length.into())
-        .read_to_end(&mut response)
-        .await?;
-    Ok(response)
 }
 
 #[cfg(test)]
@@ -153,13 +169,12 @@ mod tests {
         (listener, address)
     }
 
-    /// Answers each message of one byte with the same message.
-    async fn echo(listener: TcpListener) {
+    /// Answers each message of one byte with these bytes.
+    async fn respond(listener: TcpListener, frame: &[u8]) {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut frame = [0; 5];
-            stream.read_exact(&mut frame).await.unwrap();
-            stream.write_all(&frame).await.unwrap();
+            stream.read_exact(&mut [0; 5]).await.unwrap();
+            stream.write_all(frame).await.unwrap();
         }
     }
 
@@ -168,13 +183,13 @@ mod tests {
         let (_silent, first) = listener().await;
         let (living, second) = listener().await;
         let mut tasks = tokio::task::JoinSet::new();
-        tasks.spawn(echo(living));
+        tasks.spawn(respond(living, b"\0\0\0\x01!"));
         let listed = [first.clone(), second.clone()];
 
-        let kdcs = Kdcs::new(Duration::from_secs(3_600));
+        let kdcs = Kdcs::new(Duration::from_secs(3_600), |_| false);
         for _ in 0..2 {
             let response = timeout(Duration::from_secs(300), kdcs.ask(&listed, b"?")).await;
-            assert_eq!(response, Ok(Ok(b"?".to_vec())));
+            assert_eq!(response.unwrap().unwrap().bytes, b"!");
             assert_eq!(kdcs.names(), [second.as_str(), first.as_str()]);
         }
     }
@@ -184,7 +199,7 @@ mod tests {
         let (_silent, first) = listener().await;
         let (_also_silent, second) = listener().await;
 
-        let kdcs = Kdcs::new(Duration::from_millis(10));
+        let kdcs = Kdcs::new(Duration::from_millis(10), |_| false);
         let error = kdcs.ask(&[first.clone(), second.clone()], b"?").await;
         assert_eq!(
             error,
@@ -192,10 +207,17 @@ mod tests {
         );
     }
 
-    #[test]
-    fn only_the_kdcs_of_the_realm_are_taken() {
-        let text = "[realms]\r\n A = {\r\n kdc = a\n}\n# C = {\n B={\n names = {\n kdc = x\n }\n \
-                    kdc=b:88\n #kdc = y\n kdc = tcp/c\n}";
-        assert_eq!(listed(text, "B"), ["b:88", "c"]);
+    #[tokio::test]
+    async fn a_cut_response_and_a_kdc_out_of_service_leave_the_message_to_the_next() {
+        let mut tasks = tokio::task::JoinSet::new();
+        let mut listed = Vec::new();
+        for frame in [b"\0\0\0\x02c", b"\0\0\0\x01-", b"\0\0\0\x01!"] {
+            let (kdc, address) = listener().await;
+            tasks.spawn(respond(kdc, frame));
+            listed.push(address);
+        }
+
+        let kdcs = Kdcs::new(Duration::from_secs(300), |response| response == b"-");
+        assert_eq!(kdcs.ask(&listed, b"?").await.unwrap().kdc, listed[2]);
     }
 }

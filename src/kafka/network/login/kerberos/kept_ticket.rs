@@ -11,12 +11,17 @@ use crate::network::login::refusals::PAUSES;
 /// The pause after no KDC has answered. Such a request cannot lock the principal.
 const SILENCE_PAUSE: Duration = Duration::from_secs(1);
 
+/// How often a renewal is tried in the length of a ticket's lifetime while no KDC answers.
+const TRIES_PER_LIFETIME: u32 = 20;
+
 /// Why there is no ticket.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoTicket {
     /// No KDC has answered. The text names each KDC with its error.
+    #[error("no KDC responds over TCP ({0})")]
     KdcsSilent(String),
     /// A file cannot be used, or a KDC has refused. The text has the remedy.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -89,6 +94,25 @@ impl KeptTicket {
             .as_ref()
             .is_some_and(|failure| now < failure.pause_end);
         !is_fresh && !is_paused
+    }
+
+    /// When to ask again although no login waits. `None` leaves the next request to a login: after
+    /// the end of the ticket, and after a refusal, because more of them can lock the principal.
+    pub(super) fn next_renewal(&self, now: Instant) -> Option<Instant> {
+        let issued = self.issued.as_ref()?;
+        let lifetime = issued.ticket.lifetime;
+
+        let due = match self.last_failure.as_ref().map(|failure| &failure.reason) {
+            None => issued.requested_at + lifetime / 2,
+            Some(NoTicket::KdcsSilent(_)) => now + lifetime / TRIES_PER_LIFETIME,
+            Some(NoTicket::Other(_)) => return None,
+        };
+        let due = due.max(now + SILENCE_PAUSE);
+        (issued.age(due) < lifetime).then_some(due)
+    }
+
+    pub(super) fn is_valid_without_failure(&self, now: Instant) -> bool {
+        self.last_failure.is_none() && self.ticket(now).is_ok()
     }
 
     /// The ticket while it is valid, also after a failed renewal.

@@ -1,15 +1,26 @@
 //! Reads a keytab in the format of MIT, version 0x502. Must not read files.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use bytes::Buf;
 
-use super::messages::Key;
+use super::key::{Key, KeyType};
+
+/// A principal with its keys.
+pub(super) struct Account {
+    /// The principal without its realm.
+    pub(super) name: String,
+    pub(super) realm: String,
+    /// The newest first, and among those the preferred type.
+    pub(super) keys: Vec<Key>,
+}
 
 struct Entry {
-    principal: String,
+    name: String,
+    realm: String,
     version: u32,
-    /// `None` for another encryption type than AES with SHA-1.
+    /// `None` for another encryption type than AES.
     key: Option<Key>,
 }
 
@@ -28,14 +39,15 @@ fn read_entry(mut bytes: &[u8]) -> Option<Entry> {
     bytes.split_off(..8)?;
     let short_version = bytes.try_get_u8().ok()?;
     let kind = bytes.try_get_u16().ok()?;
-    let key = Key::new(kind.try_into().unwrap_or(0), read_counted(&mut bytes)?);
+    let key = read_counted(&mut bytes)?;
     // The short version has only 8 bits, so a version of 32 bits may follow.
     let version = bytes.try_get_u32().unwrap_or(0).max(short_version.into());
 
     Some(Entry {
-        principal: format!("{}@{realm}", parts.join("/")),
+        name: parts.join("/"),
+        realm: realm.into_owned(),
         version,
-        key,
+        key: KeyType::of(kind).and_then(|kind| Key::new(kind, key)),
     })
 }
 
@@ -52,28 +64,73 @@ fn read_entries(bytes: &[u8]) -> Option<Vec<Entry>> {
     Some(entries)
 }
 
-/// The principal with its realm, and its newest and strongest key. The error continues a sentence
-/// about the file.
-pub(super) fn key_of(bytes: &[u8], principal: &str) -> Result<(String, Key), String> {
-    let is_of_principal = |entry: &Entry| {
-        let name_and_realm = entry.principal.rsplit_once('@');
-        entry.principal == principal || name_and_realm.is_some_and(|(name, _)| name == principal)
-    };
-    let entries = read_entries(bytes).ok_or("is no keytab")?;
-    let (own, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_of_principal);
+/// The newest entry of `principal`. As in Java, the keytab may have it in another case. Without a
+/// realm in `principal` any realm matches, and the default realm best.
+fn best_match<'e>(
+    entries: &'e [Entry],
+    principal: &str,
+    default_realm: Option<&str>,
+) -> Option<&'e Entry> {
+    let (name, realm) = name_and_realm(principal);
+    let matching = entries.iter().filter(|entry| {
+        entry.name.eq_ignore_ascii_case(name)
+            && realm.is_none_or(|realm| entry.realm.eq_ignore_ascii_case(realm))
+    });
 
-    let rank = |entry: &Entry| (entry.version, entry.key.as_ref().map(Key::kind));
-    let Some(newest) = own.into_iter().max_by_key(rank) else {
-        let names = BTreeSet::from_iter(others.into_iter().map(|entry| entry.principal));
+    matching.max_by_key(|entry| {
+        let has_name = entry.name == name;
+        let has_realm = realm.or(default_realm) == Some(entry.realm.as_str());
+        (has_name, has_realm, entry.version, entry.key.is_some())
+    })
+}
+
+fn name_and_realm(principal: &str) -> (&str, Option<&str>) {
+    let parts = principal.rsplit_once('@');
+    parts.map_or((principal, None), |(name, realm)| (name, Some(realm)))
+}
+
+/// The error continues a sentence about the file.
+pub(super) fn account_of(
+    bytes: &[u8],
+    principal: &str,
+    default_realm: Option<&str>,
+) -> Result<Account, String> {
+    if bytes.starts_with(&[5, 1]) {
+        return Err("has the old format 0x501: write it again with ktutil".to_owned());
+    }
+    let entries = read_entries(bytes).ok_or("is no keytab")?;
+
+    let Some(newest) = best_match(&entries, principal, default_realm) else {
+        let full_name = |entry: &Entry| format!("{}@{}", entry.name, entry.realm);
+        let names = BTreeSet::from_iter(entries.iter().map(full_name));
         return Err(format!(
             "has no key of this name and realm, only of {names:?}"
         ));
     };
+    if newest.key.is_none() {
+        return Err(
+            "needs a key of an AES type, because truemirror supports no RC4, DES or \
+                    Camellia: allow AES for the account, and export the keytab again"
+                .to_owned(),
+        );
+    }
 
-    let key = newest
-        .key
-        .ok_or("needs a key of the type aes256-cts-hmac-sha1-96 or aes128-cts-hmac-sha1-96")?;
-    Ok((newest.principal, key))
+    let mut keys: Vec<_> = entries
+        .iter()
+        .filter(|entry| entry.name == newest.name && entry.realm == newest.realm)
+        .filter_map(|entry| Some((entry.version, entry.key.clone()?)))
+        .collect();
+    // Of two keys with the same version and type, the later one in the file is the newer.
+    keys.reverse();
+    keys.sort_by_key(|(version, key)| (Reverse(*version), key.kind));
+
+    // The brokers' ACLs have the name as it is configured, because Java logs in with that.
+    let (name, _) = name_and_realm(principal);
+    Ok(Account {
+        name: name.to_owned(),
+        realm: newest.realm.clone(),
+        keys: keys.into_iter().map(|(_, key)| key).collect(),
+    })
 }
 
 #[cfg(test)]
@@ -103,12 +160,16 @@ mod tests {
     #[test]
     fn the_newest_and_strongest_key_is_taken() {
         let found = |bytes: &[u8], name| {
-            key_of(bytes, name)
-                .map(|(name, key)| format!("{name} {}", key.kind()))
+            account_of(bytes, name, None)
+                .map(|Account { name, realm, keys }| {
+                    format!("{name}@{realm} {}", keys[0].kind.number())
+                })
                 .unwrap_or_else(|why| why)
         };
         let usual = keytab(&[(2, 17, 16), (2, 18, 32), (2, 23, 16)]);
         assert_eq!(found(&usual, "a/h"), "a/h@R 18");
+        assert_eq!(found(&usual, "A/h@r"), "A/h@R 18");
+        assert_eq!(found(&keytab(&[(1, 20, 32)]), "a/h"), "a/h@R 20");
         assert_eq!(
             found(&keytab(&[(2, 17, 16), (1, 18, 32)]), "a/h@R"),
             "a/h@R 17"

@@ -1,5 +1,5 @@
 //! The messages of Kerberos (RFC 4120) and of its SASL mechanism (RFC 4121, RFC 4752). The crate
-//! picky-krb has their encoding and all cryptography. Must not send a message or read a clock.
+//! picky-krb has their encoding. Must not send a message or read a clock.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,10 +12,9 @@ use picky_asn1::wrapper::{
 use picky_asn1_der::{from_bytes, to_vec};
 use picky_krb::constants::key_usages as usage;
 use picky_krb::constants::types::{AP_REQ_MSG_TYPE, AS_REQ_MSG_TYPE, TGS_REQ_MSG_TYPE};
-use picky_krb::crypto::CipherSuite;
 use picky_krb::data_types::{
-    self, Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey, KerberosTime,
-    PaData, PaEncTsEnc, PrincipalName, Realm,
+    self, Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey,
+    EtypeInfo2Entry, KerberosTime, PaData, PaEncTsEnc, PrincipalName, Realm,
 };
 use picky_krb::gss_api::{ApplicationTag0, KrbMessage, WrapToken};
 use picky_krb::messages::{
@@ -26,12 +25,17 @@ use serde::Serialize;
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
+use super::key::{Key, KeyType};
+
 const PROTOCOL_VERSION: u8 = 5;
-const AES_128: u8 = 17;
-const AES_256: u8 = 18;
 const PA_TGS_REQ: u8 = 1;
 const PA_ENC_TIMESTAMP: u8 = 2;
+const PA_ETYPE_INFO2: u8 = 19;
 const NT_PRINCIPAL: u8 = 1;
+const NT_SERVICE_AND_HOST: u8 = 3;
+const NO_OPTIONS: [u8; 4] = [0; 4];
+/// The option with which a KDC may refer to another realm (RFC 6806, 3).
+const CANONICALIZE: [u8; 4] = [0, 1, 0, 0];
 const KERBEROS_OID: &str = "1.2.840.113554.1.2.2";
 /// The type of the checksum field that carries the flags of GSS-API (RFC 4121, 4.1.1).
 const GSS_CHECKSUM: u32 = 0x8003;
@@ -42,11 +46,14 @@ const LIFETIME: Duration = Duration::from_secs(86_400);
 const CLIENT_UNKNOWN: u32 = 6;
 const SERVICE_UNKNOWN: u32 = 7;
 const NEVER_VALID: u32 = 11;
+const POLICY: u32 = 12;
 const KEY_TYPE_UNSUPPORTED: u32 = 14;
 const CLIENT_REVOKED: u32 = 18;
 const KEY_EXPIRED: u32 = 23;
 const PREAUTH_FAILED: u32 = 24;
 const PREAUTH_REQUIRED: u32 = 25;
+const PATH_NOT_ACCEPTED: u32 = 28;
+const OUT_OF_SERVICE: u32 = 29;
 const BAD_INTEGRITY: u32 = 31;
 const TICKET_EXPIRED: u32 = 32;
 const TICKET_NOT_YET_VALID: u32 = 33;
@@ -61,6 +68,10 @@ pub(super) enum MessageError {
 }
 
 impl MessageError {
+    pub(super) fn is_unknown_service(&self) -> bool {
+        *self == Self::Refused(SERVICE_UNKNOWN)
+    }
+
     /// The cause and the remedy, for a request for a ticket of `service`.
     pub(super) fn explain(self, service: &str) -> String {
         let code = match self {
@@ -72,16 +83,27 @@ impl MessageError {
             CLIENT_UNKNOWN | WRONG_REALM => {
                 "the KDC does not know this principal: check its name and its realm".to_owned()
             }
+            SERVICE_UNKNOWN if granted_realm(service).is_some() => format!(
+                "the KDC does not know {service}, so these realms have no trust: check \
+                 [domain_realm] and [capaths] in krb5.conf"
+            ),
             SERVICE_UNKNOWN => format!(
-                "the KDC does not know {service}: check the service name, and use the broker's \
-                 full host name"
+                "the KDC does not know {service}: check the service name, use the broker's full \
+                 host name, and name its realm in [domain_realm] of krb5.conf if it is another one"
+            ),
+            POLICY | PATH_NOT_ACCEPTED => format!(
+                "a policy of the KDC forbids a ticket for {service}: the KDC's log has the rule"
             ),
             KEY_TYPE_UNSUPPORTED => {
-                "the KDC has no AES key with SHA-1 for this principal or for the brokers".to_owned()
+                "the KDC has no AES key for this principal or for the brokers".to_owned()
             }
             CLIENT_REVOKED | KEY_EXPIRED => {
                 "the KDC has locked this principal, or its key has expired".to_owned()
             }
+            BAD_INTEGRITY if granted_realm(service).is_none() => format!(
+                "the KDC of {service} cannot decrypt the ticket-granting ticket: both realms of a \
+                 trust need the same key"
+            ),
             PREAUTH_FAILED | PREAUTH_REQUIRED | BAD_INTEGRITY => {
                 "the KDC has another key than the keytab: export the keytab again".to_owned()
             }
@@ -135,60 +157,49 @@ fn micros(time: SystemTime) -> IntegerAsn1 {
     integer(OffsetDateTime::from(time).microsecond())
 }
 
-fn no_flags() -> BitStringAsn1 {
-    BitString::with_bytes(vec![0; 4]).into()
+fn flags(bits: [u8; 4]) -> BitStringAsn1 {
+    BitString::with_bytes(bits.to_vec()).into()
 }
 
-#[derive(Clone)]
-pub(super) struct Key {
-    suite: CipherSuite,
-    bytes: Zeroizing<Vec<u8>>,
+/// The service that grants the tickets of `realm`.
+pub(super) fn granting_service(realm: &str) -> String {
+    format!("krbtgt/{realm}")
 }
 
-impl Key {
-    pub(super) fn new(kind: u8, bytes: &[u8]) -> Option<Self> {
-        let suite = match (kind, bytes.len()) {
-            (AES_128, 16) => CipherSuite::Aes128CtsHmacSha196,
-            (AES_256, 32) => CipherSuite::Aes256CtsHmacSha196,
-            _ => return None,
-        };
-        Some(Self {
-            suite,
-            bytes: bytes.to_vec().into(),
-        })
-    }
+/// The realm whose tickets `service` grants; `None` for another service.
+pub(super) fn granted_realm(service: &str) -> Option<&str> {
+    service.strip_prefix("krbtgt/")
+}
 
-    pub(super) fn kind(&self) -> u8 {
-        (&self.suite).into()
+fn key_type(number: &IntegerAsn1) -> Option<KeyType> {
+    match number.0.as_slice() {
+        [number] => KeyType::of((*number).into()),
+        _ => None,
     }
+}
 
-    fn encrypt(&self, usage: i32, value: &impl Serialize) -> Result<EncryptedData> {
-        let plain = Zeroizing::new(to_vec(value)?);
-        let cipher = self.suite.cipher().encrypt(&self.bytes, usage, &plain)?;
-        Ok(EncryptedData {
-            etype: integer(self.kind()),
-            kvno: Optional(None),
-            cipher: OctetStringAsn1(cipher).into(),
-        })
-    }
+fn encrypted(key: &Key, usage: i32, value: &impl Serialize) -> Result<EncryptedData> {
+    let plain = Zeroizing::new(to_vec(value)?);
+    Ok(EncryptedData {
+        etype: integer(key.kind.number()),
+        kvno: Optional(None),
+        cipher: OctetStringAsn1(key.encrypt(usage, &plain)?).into(),
+    })
+}
 
-    fn decrypt(&self, usage: i32, cipher: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
-        let plain = self.suite.cipher().decrypt(&self.bytes, usage, cipher)?;
-        Ok(Zeroizing::new(plain))
-    }
+/// The key of one login at a broker.
+pub(super) struct LoginKey(Key);
 
-    fn checksum(&self, usage: i32, bytes: &[u8]) -> Result<Vec<u8>> {
-        let hasher = self.suite.cipher().checksum_type().hasher();
-        Ok(hasher.checksum(&self.bytes, usage, bytes)?)
-    }
-
+impl LoginKey {
     /// The checksum of a wrap token, which covers the payload and the header (RFC 4121, 4.2.4).
     fn sign_token(&self, usage: i32, payload: &[u8], flags: u8, sequence: u64) -> Result<Vec<u8>> {
         let token = WrapToken {
             flags,
             ..WrapToken::with_seq_number(sequence)
         };
-        self.checksum(usage, &[payload, &token.header()].concat())
+        Ok(self
+            .0
+            .checksum(usage, &[payload, &token.header()].concat())?)
     }
 
     /// Checks that the broker's offer of security layers has this key, and returns the choice of no
@@ -230,6 +241,8 @@ impl Key {
 
 #[derive(Clone)]
 pub(super) struct Ticket {
+    /// The principal that takes the ticket, without its realm.
+    pub(super) service: String,
     client_name: PrincipalName,
     client_realm: Realm,
     /// The ticket as the KDC has encrypted it for the service.
@@ -256,7 +269,7 @@ impl Ticket {
     ) -> Result<ApReq> {
         let subkey = subkey.map(|key| {
             EncryptionKey {
-                key_type: integer(key.kind()),
+                key_type: integer(key.kind.number()),
                 key_value: OctetStringAsn1(key.bytes.to_vec()).into(),
             }
             .into()
@@ -276,21 +289,21 @@ impl Ticket {
         Ok(ApReq::from(ApReqInner {
             pvno: integer(PROTOCOL_VERSION),
             msg_type: integer(AP_REQ_MSG_TYPE),
-            ap_options: no_flags().into(),
+            ap_options: flags(NO_OPTIONS).into(),
             ticket: self.sealed.clone().into(),
-            authenticator: self.session_key.encrypt(usage, &authenticator)?.into(),
+            authenticator: encrypted(&self.session_key, usage, &authenticator)?.into(),
         }))
     }
 
     /// A key for one login, of the type of the session key.
-    pub(super) fn new_login_key(&self, fill_randomly: impl FnOnce(&mut [u8])) -> Key {
+    pub(super) fn new_login_key(&self, fill_randomly: impl FnOnce(&mut [u8])) -> LoginKey {
         let mut key = self.session_key.clone();
         fill_randomly(key.bytes.as_mut_slice());
-        key
+        LoginKey(key)
     }
 
     /// The first message to a broker. It tells the broker the key of this login.
-    pub(super) fn first_message(&self, login_key: &Key, now: SystemTime) -> Result<Vec<u8>> {
+    pub(super) fn first_message(&self, login_key: &LoginKey, now: SystemTime) -> Result<Vec<u8>> {
         // No channel bindings, and the flags for integrity and confidentiality (RFC 4121, 4.1.1).
         let gss_fields = [[16, 0, 0, 0].as_slice(), &[0; 16], &[0x30, 0, 0, 0]].concat();
         let checksum = checksum_field(GSS_CHECKSUM, gss_fields);
@@ -302,7 +315,7 @@ impl Ticket {
             krb_msg: self.with_authenticator(
                 usage::AP_REQ_AUTHENTICATOR,
                 checksum,
-                Some(login_key),
+                Some(&login_key.0),
                 now,
             )?,
         };
@@ -313,36 +326,43 @@ impl Ticket {
 /// A request to a KDC.
 pub(super) struct TicketRequest {
     pub(super) bytes: Vec<u8>,
-    body: KdcReqBody,
+    service: String,
+    nonce: u32,
     reply_key: Key,
     /// The key usage with which the KDC encrypts its reply.
     reply_usage: i32,
 }
 
-fn request_body(
-    service: &str,
-    realm: &str,
-    key: &Key,
-    now: SystemTime,
-    nonce: u32,
-) -> Result<KdcReqBody> {
-    // The KDC encrypts its response with the first type.
-    let kinds = if key.kind() == AES_256 {
-        [AES_256, AES_128]
-    } else {
-        [AES_128, AES_256]
-    };
+/// What each request to a KDC states.
+pub(super) struct Terms {
+    /// The preferred type comes first.
+    pub(super) key_types: Vec<KeyType>,
+    pub(super) now: SystemTime,
+    pub(super) nonce: u32,
+}
+
+/// Where a KDC looks for a service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookup {
+    Exact,
+    /// The KDC may refer to the realm of the service's host.
+    AnyRealm,
+}
+
+fn request_body(service: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> {
+    let kinds = terms.key_types.iter();
+    let kinds: Vec<IntegerAsn1> = kinds.map(|kind| integer(kind.number())).collect();
 
     Ok(KdcReqBody {
-        kdc_options: no_flags().into(),
+        kdc_options: flags(NO_OPTIONS).into(),
         cname: Optional(None),
         realm: text(realm)?.into(),
         sname: present(principal(service)?),
         from: Optional(None),
-        till: seconds(now + LIFETIME).into(),
+        till: seconds(terms.now + LIFETIME).into(),
         rtime: Optional(None),
-        nonce: integer(nonce),
-        etype: Asn1SequenceOf(kinds.map(integer::<IntegerAsn1>).to_vec()).into(),
+        nonce: integer(terms.nonce),
+        etype: Asn1SequenceOf(kinds).into(),
         addresses: Optional(None),
         enc_authorization_data: Optional(None),
         additional_tickets: Optional(None),
@@ -362,31 +382,75 @@ fn request(kind: u8, body: &KdcReqBody, proof_kind: u8, proof: &impl Serialize) 
     })
 }
 
+fn initial_body(client: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> {
+    Ok(KdcReqBody {
+        cname: present(principal(client)?),
+        ..request_body(&granting_service(realm), realm, terms)?
+    })
+}
+
+/// An AS-REQ without a proof, which a KDC does not count as a failed login. [`named_key_types`]
+/// reads the response.
+pub(super) fn key_type_question(client: &str, realm: &str, terms: &Terms) -> Result<Vec<u8>> {
+    Ok(to_vec(&AsReq::from(KdcReq {
+        pvno: integer(PROTOCOL_VERSION),
+        msg_type: integer(AS_REQ_MSG_TYPE),
+        padata: Optional(None),
+        req_body: initial_body(client, realm, terms)?.into(),
+    }))?)
+}
+
+/// The types of the client's keys at the KDC, as far as the response names them. A ticket in it is
+/// not used, because a service can demand one for which the client has proved its key.
+pub(super) fn named_key_types(response: &[u8]) -> Vec<KeyType> {
+    if let Ok(reply) = from_bytes::<AsRep>(response) {
+        return Vec::from_iter(key_type(&reply.0.enc_part.0.etype.0));
+    }
+
+    let hints = key_hints(response).unwrap_or_default();
+    let kinds = hints.iter().filter_map(|hint| key_type(&hint.etype.0));
+    kinds.collect()
+}
+
+/// The ETYPE-INFO2 in a demand for pre-authentication (RFC 4120, 5.2.7.5).
+fn key_hints(response: &[u8]) -> Option<Vec<EtypeInfo2Entry>> {
+    let details = from_bytes::<KrbError>(response).ok()?.0.e_data.0?;
+    let methods: Asn1SequenceOf<PaData> = from_bytes(&details.0.0).ok()?;
+
+    let mut methods = methods.0.into_iter();
+    let method = methods.find(|method| method.padata_type.0.0 == [PA_ETYPE_INFO2])?;
+    let hints: Asn1SequenceOf<EtypeInfo2Entry> = from_bytes(&method.padata_data.0.0).ok()?;
+    Some(hints.0)
+}
+
+fn error_code(response: &[u8]) -> Option<u32> {
+    Some(from_bytes::<KrbError>(response).ok()?.0.error_code.0)
+}
+
+/// True if the KDC says that it serves nobody now, such as without its database.
+pub(super) fn is_out_of_service(response: &[u8]) -> bool {
+    error_code(response) == Some(OUT_OF_SERVICE)
+}
+
 impl TicketRequest {
-    /// The request for a ticket-granting ticket (AS-REQ). It always has the encrypted time as a
-    /// proof of the key, so a KDC that demands pre-authentication needs no second request.
-    pub(super) fn initial(
-        client: &str,
-        realm: &str,
-        key: Key,
-        now: SystemTime,
-        nonce: u32,
-    ) -> Result<Self> {
-        let body = KdcReqBody {
-            cname: present(principal(client)?),
-            ..request_body(&format!("krbtgt/{realm}"), realm, &key, now, nonce)?
-        };
+    /// The request for a ticket-granting ticket (AS-REQ), with the encrypted time as a proof of the
+    /// key.
+    pub(super) fn initial(client: &str, realm: &str, key: Key, mut terms: Terms) -> Result<Self> {
+        // The KDC encrypts its response with the first type.
+        terms.key_types.sort_by_key(|kind| *kind != key.kind);
+        let body = initial_body(client, realm, &terms)?;
 
         let timestamp = PaEncTsEnc {
-            patimestamp: seconds(now).into(),
-            pausec: present(micros(now)),
+            patimestamp: seconds(terms.now).into(),
+            pausec: present(micros(terms.now)),
         };
-        let proof = key.encrypt(usage::AS_REQ_TIMESTAMP, &timestamp)?;
+        let proof = encrypted(&key, usage::AS_REQ_TIMESTAMP, &timestamp)?;
 
         let request = request(AS_REQ_MSG_TYPE, &body, PA_ENC_TIMESTAMP, &proof)?;
         Ok(Self {
             bytes: to_vec(&AsReq::from(request))?,
-            body,
+            service: granting_service(realm),
+            nonce: terms.nonce,
             reply_key: key,
             reply_usage: usage::AS_REP_ENC,
         })
@@ -396,35 +460,43 @@ impl TicketRequest {
     pub(super) fn for_service(
         service: &str,
         realm: &str,
-        granting: Ticket,
-        now: SystemTime,
-        nonce: u32,
+        lookup: Lookup,
+        granting: &Ticket,
+        terms: &Terms,
     ) -> Result<Self> {
-        let key = &granting.session_key;
-        let body = request_body(service, realm, key, now, nonce)?;
+        let mut body = request_body(service, realm, terms)?;
+        if lookup == Lookup::AnyRealm {
+            body.kdc_options = flags(CANONICALIZE).into();
+            body.sname = present(PrincipalName {
+                name_type: integer(NT_SERVICE_AND_HOST),
+                ..principal(service)?
+            });
+        }
 
         // The checksum ties the proof to this body.
+        let key = &granting.session_key;
         let checksum_usage = usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR_CKSUM;
         let checksum = checksum_field(
-            key.suite.cipher().checksum_type().into(),
+            key.kind.checksum_number(),
             key.checksum(checksum_usage, &to_vec(&body)?)?,
         );
         let proof_usage = usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR;
-        let proof = granting.with_authenticator(proof_usage, checksum, None, now)?;
+        let proof = granting.with_authenticator(proof_usage, checksum, None, terms.now)?;
 
         let request = request(TGS_REQ_MSG_TYPE, &body, PA_TGS_REQ, &proof)?;
         Ok(Self {
             bytes: to_vec(&TgsReq::from(request))?,
-            body,
-            reply_key: granting.session_key,
+            service: service.to_owned(),
+            nonce: terms.nonce,
+            reply_key: key.clone(),
             reply_usage: usage::TGS_REP_ENC_SESSION_KEY,
         })
     }
 
-    /// The ticket in the KDC's response to this request.
+    /// The ticket in the KDC's response to this request: that of the service, or a referral.
     pub(super) fn ticket(&self, response: &[u8]) -> Result<Ticket> {
-        if let Ok(error) = from_bytes::<KrbError>(response) {
-            return Err(MessageError::Refused(error.0.error_code.0));
+        if let Some(code) = error_code(response) {
+            return Err(MessageError::Refused(code));
         }
         let reply: KdcRep = from_bytes::<AsRep>(response)
             .map(|reply| reply.0)
@@ -436,11 +508,9 @@ impl TicketRequest {
         let part = from_bytes::<EncAsRepPart>(&plain)
             .map(|part| part.0)
             .or_else(|_| from_bytes::<EncTgsRepPart>(&plain).map(|part| part.0))?;
-        if !self.is_answered_by(&part) {
-            return Err(invalid(
-                "the response of the KDC belongs to another request",
-            ));
-        }
+        let service = self
+            .answered_service(&part)
+            .ok_or_else(|| invalid("the response of the KDC belongs to another request"))?;
 
         // `auth_time` is that of the ticket-granting ticket, which can be hours old. A KDC leaves
         // out `start_time` if both are equal (RFC 4120, 5.3).
@@ -448,13 +518,11 @@ impl TicketRequest {
         let end_time = OffsetDateTime::try_from(part.end_time.0.0)?;
         let lifetime = end_time - OffsetDateTime::try_from(start_time.0)?;
 
-        let EncryptionKey {
-            key_type,
-            key_value,
-        } = &part.key.0;
-        let key_kind = key_type.0.0.last();
-        let session_key = key_kind.and_then(|kind| Key::new(*kind, &key_value.0.0));
+        let key = &part.key.0;
+        let session_key =
+            key_type(&key.key_type.0).and_then(|kind| Key::new(kind, &key.key_value.0.0));
         Ok(Ticket {
+            service,
             client_name: reply.cname.0,
             client_realm: reply.crealm.0,
             sealed: reply.ticket.0,
@@ -463,11 +531,14 @@ impl TicketRequest {
         })
     }
 
-    /// The nonce rules out an old reply. The name rules out a ticket for another service, such as a
-    /// referral to another realm.
-    fn is_answered_by(&self, reply: &EncKdcRepPart) -> bool {
-        let requested_service = self.body.sname.0.as_ref();
-        reply.nonce.0 == self.body.nonce.0
-            && requested_service.is_some_and(|name| name.0.name_string == reply.sname.0.name_string)
+    /// The service of the reply. `None` for an old reply, and for a service that is neither the
+    /// requested one nor a KDC.
+    fn answered_service(&self, reply: &EncKdcRepPart) -> Option<String> {
+        let parts = reply.sname.0.name_string.0.0.iter();
+        let service = Vec::from_iter(parts.map(|part| part.0.to_string())).join("/");
+
+        let is_expected = service == self.service || granted_realm(&service).is_some();
+        let is_current = reply.nonce.0 == integer::<IntegerAsn1>(self.nonce);
+        (is_expected && is_current).then_some(service)
     }
 }

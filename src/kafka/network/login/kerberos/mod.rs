@@ -1,10 +1,14 @@
 //! Keeps the Kerberos ticket of each broker, renews it in the background after half of its
 //! lifetime, and logs in with it. Must not connect to brokers.
 
+mod aes_sha2;
+mod credentials;
 mod issuer;
 mod kdc;
 mod kept_ticket;
+mod key;
 mod keytab;
+mod krb5_conf;
 mod messages;
 #[cfg(test)]
 mod tests;
@@ -14,13 +18,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
-use truemirror_config::Keytab;
+use tracing::{debug, warn};
+use truemirror_config::{KerberosLogin, Keytab};
 use truemirror_host::wall_clock;
 use truemirror_wire::api::sasl::SaslAuthenticateResponse;
 
+use self::credentials::Credentials;
 use self::issuer::Issuer;
 use self::kept_ticket::{KeptTicket, NoTicket};
 use self::messages::{MessageError, Ticket};
@@ -42,6 +47,7 @@ struct Service {
 }
 
 /// A request has a task of its own, so it goes on when a login gives up or does not wait for it.
+/// The task then renews the ticket, until a new request replaces it.
 struct Request {
     ended: CancellationToken,
     _task: JoinSet<()>,
@@ -58,18 +64,41 @@ impl Request {
 
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let requested_at = Instant::now();
-            let outcome = issuer.ticket_for(&service).await;
-            match &outcome {
-                Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket"),
-                Err(reason) => debug!(service, ?reason, "no new Kerberos ticket"),
-            }
-
-            lock(&kept).take(outcome, requested_at, Instant::now(), rand::random());
+            request_ticket(&issuer, &service, &kept).await;
             drop(end);
+
+            let next_renewal = || lock(&kept).next_renewal(Instant::now());
+            while let Some(due) = next_renewal() {
+                sleep_until(due).await;
+                request_ticket(&issuer, &service, &kept).await;
+            }
         });
         Self { ended, _task: task }
     }
+}
+
+#[truemirror_host::boxed]
+async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>) {
+    let requested_at = Instant::now();
+    let outcome = issuer.ticket_for(service).await;
+
+    let now = Instant::now();
+    let mut kept = lock(kept);
+    match &outcome {
+        Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket"),
+        // No login fails yet, so only this line tells the operator in time.
+        Err(reason) if kept.is_valid_without_failure(now) => {
+            warn!(service, %reason, "cannot renew a Kerberos ticket; logins fail when it ends");
+        }
+        Err(reason) => debug!(service, %reason, "no new Kerberos ticket"),
+    }
+    kept.take(outcome, requested_at, now, rand::random());
+}
+
+/// Why the keytab and `krb5.conf` allow no login. Uses no network, and blocks while the file system
+/// does.
+pub(super) fn files_fault(login: &KerberosLogin) -> Option<String> {
+    Credentials::read(&login.principal, login.keytab.clone()).err()
 }
 
 /// The principal of the broker at this address, without the realm.

@@ -10,8 +10,12 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use truemirror_config::Keytab;
 
+use super::aes_sha2::AesSha2;
 use super::kept_ticket::{KeptTicket, NoTicket};
-use super::messages::{Key, MessageError, Ticket, TicketRequest};
+use super::key::{Key, KeyType};
+use super::messages::{
+    LoginKey, Lookup, MessageError, Terms, Ticket, TicketRequest, named_key_types,
+};
 use super::{Kerberos, keytab, lock, service_name};
 use crate::network::errors::LoginError;
 
@@ -28,6 +32,10 @@ fn recorded(name: &str) -> Vec<u8> {
     let mut entries = file.split("\n\n").map(str::split_whitespace);
     let words = entries.find(|words| words.clone().next() == Some(name));
     let digits: String = words.unwrap().skip(1).collect();
+    hex(&digits)
+}
+
+fn hex(digits: &str) -> Vec<u8> {
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
     (0..digits.len()).step_by(2).map(byte).collect()
 }
@@ -38,17 +46,26 @@ fn time_of_recording() -> SystemTime {
 }
 
 fn key_in(keytab_name: &str) -> Key {
-    keytab::key_of(&recorded(keytab_name), CLIENT).unwrap().1
+    let account = keytab::account_of(&recorded(keytab_name), CLIENT, None);
+    account.unwrap().keys.remove(0)
+}
+
+fn terms(nonce: u32) -> Terms {
+    Terms {
+        key_types: vec![KeyType::Aes256Sha1, KeyType::Aes128Sha1],
+        now: time_of_recording(),
+        nonce,
+    }
 }
 
 fn as_request(key: Key, nonce: u32) -> TicketRequest {
-    TicketRequest::initial(CLIENT, REALM, key, time_of_recording(), nonce).unwrap()
+    TicketRequest::initial(CLIENT, REALM, key, terms(nonce)).unwrap()
 }
 
 fn tgs_request(service: &str, nonce: u32) -> TicketRequest {
     let request = as_request(key_in("keytab"), AS_NONCE);
     let granting = request.ticket(&recorded("as-reply")).unwrap();
-    TicketRequest::for_service(service, REALM, granting, time_of_recording(), nonce).unwrap()
+    TicketRequest::for_service(service, REALM, Lookup::Exact, &granting, &terms(nonce)).unwrap()
 }
 
 fn service_ticket() -> Ticket {
@@ -56,8 +73,8 @@ fn service_ticket() -> Ticket {
     request.ticket(&recorded("tgs-reply")).unwrap()
 }
 
-fn login_key() -> Key {
-    Key::new(18, &[7; 32]).unwrap()
+fn login_key() -> LoginKey {
+    service_ticket().new_login_key(|bytes| bytes.fill(7))
 }
 
 fn error_of(request: &TicketRequest, reply: &[u8]) -> MessageError {
@@ -77,8 +94,10 @@ fn the_newest_and_strongest_key_of_a_real_keytab_is_taken() {
     // The keytab has the versions 2 and 3, each with both AES types. Only version 3 opens the
     // recorded reply.
     for name in [CLIENT, "mirror/host@TEST"] {
-        let (principal, key) = keytab::key_of(&recorded("keytab"), name).unwrap();
-        assert_eq!((principal.as_str(), key.kind()), ("mirror/host@TEST", 18));
+        let mut account = keytab::account_of(&recorded("keytab"), name, None).unwrap();
+        assert_eq!([account.name, account.realm], [CLIENT, REALM]);
+        let key = account.keys.remove(0);
+        assert_eq!(key.kind, KeyType::Aes256Sha1);
         assert!(
             as_request(key, AS_NONCE)
                 .ticket(&recorded("as-reply"))
@@ -91,13 +110,13 @@ fn the_newest_and_strongest_key_of_a_real_keytab_is_taken() {
 fn a_cut_or_damaged_keytab_causes_no_panic() {
     let whole = recorded("keytab");
     for place in 0..whole.len() {
-        drop(keytab::key_of(&whole[..place], CLIENT));
+        drop(keytab::account_of(&whole[..place], CLIENT, None));
         let mut damaged = whole.clone();
         damaged[place] ^= 0xff;
-        drop(keytab::key_of(&damaged, CLIENT));
+        drop(keytab::account_of(&damaged, CLIENT, None));
     }
 
-    let cut = keytab::key_of(&whole[..whole.len() - 1], CLIENT);
+    let cut = keytab::account_of(&whole[..whole.len() - 1], CLIENT, None);
     assert_eq!(cut.map(drop).unwrap_err(), "is no keytab");
 }
 
@@ -219,7 +238,7 @@ fn an_offer_without_proof_of_the_key_gets_no_answer() {
     const HEADER_BYTES: usize = 16;
     let offer = recorded("offer");
 
-    let other_key = Key::new(18, &[8; 32]).unwrap();
+    let other_key = service_ticket().new_login_key(|bytes| bytes.fill(8));
     assert!(other_key.answer_offer(&offer).is_err());
     assert!(login_key().answer_offer(&recorded("answer")).is_err());
 
@@ -262,6 +281,104 @@ fn a_ticket_is_renewed_at_half_time_and_serves_until_its_end() {
 
     assert!(kept.ticket(after(599)).is_ok());
     assert_eq!(kept.ticket(after(600)).map(drop), Err(silence));
+}
+
+#[test]
+fn renewals_without_a_login_outlast_silence_and_end_with_a_refusal_or_the_ticket() {
+    let start = Instant::now();
+    let after = |seconds| start + Duration::from_secs(seconds);
+
+    let mut kept = KeptTicket::default();
+    assert_eq!(kept.next_renewal(start), None);
+    kept.take(Ok(service_ticket()), start, start, 0.0);
+    assert_eq!(kept.next_renewal(start), Some(after(300)));
+
+    let silence = NoTicket::KdcsSilent(String::new());
+    kept.take(Err(silence), after(300), after(310), 0.0);
+    assert_eq!(kept.next_renewal(after(310)), Some(after(340)));
+    assert_eq!(kept.next_renewal(after(570)), None);
+
+    let refusal = NoTicket::Other(String::new());
+    kept.take(Err(refusal), after(340), after(340), 0.0);
+    assert_eq!(kept.next_renewal(after(340)), None);
+}
+
+#[test]
+fn a_kdc_names_the_type_of_the_key_with_and_without_preauthentication() {
+    for name in ["preauthentication-required", "as-reply"] {
+        let response = recorded(name);
+        assert_eq!(named_key_types(&response), [KeyType::Aes256Sha1], "{name}");
+
+        for place in 0..response.len() {
+            let mut damaged = response.clone();
+            damaged[place] ^= 0xff;
+            drop(named_key_types(&damaged));
+        }
+    }
+    assert!(named_key_types(&recorded("unknown-principal")).is_empty());
+}
+
+/// The samples of appendix A. Each plaintext counts up from 0.
+#[test]
+fn aes_with_sha2_gives_the_samples_of_rfc_8009() {
+    const USAGE: i32 = 2;
+    let key_of = |suite| match suite {
+        AesSha2::Aes128 => hex("3705d96080c17728a0e800eab6e0d23c"),
+        AesSha2::Aes256 => hex("6d404d37faf79f9df0d33568d320669800eb4836472ea8a026d16b7182460c52"),
+    };
+
+    for (suite, length, confounder, cipher) in [
+        (
+            AesSha2::Aes128,
+            0,
+            "7e5895eaf2672435bad817f545a37148",
+            "ef85fb890bb8472f4dab20394dca781dad877eda39d50c870c0d5a0a8e48c718",
+        ),
+        (
+            AesSha2::Aes128,
+            6,
+            "7bca285e2fd4130fb55b1a5c83bc5b24",
+            "84d7f30754ed987bab0bf3506beb09cfb55402cef7e6877ce99e247e52d16ed4421dfdf8976c",
+        ),
+        (
+            AesSha2::Aes256,
+            16,
+            "53bf8a0d105265d4e276428624ce5e63",
+            "bc47ffec7998eb91e8115cf8d19dac4bbbe2e163e87dd37f49beca92027764f6\
+             8cf51f14d798c2273f35df574d1f932e40c4ff255b36a266",
+        ),
+        (
+            AesSha2::Aes256,
+            21,
+            "763e65367e864f02f55153c7e3b58af1",
+            "40013e2df58e8751957d2878bcd2d6fe101ccfd556cb1eae79db3c3ee86429f2b2a602ac86\
+             fef6ecb647d6295fae077a1feb517508d2c16b4192e01f62",
+        ),
+    ] {
+        let (key, cipher) = (key_of(suite), hex(cipher));
+        let plain: Vec<u8> = (0..length).collect();
+        let encrypted = suite.encrypt(&key, USAGE, hex(confounder).try_into().unwrap(), &plain);
+        assert_eq!(encrypted.as_ref(), Some(&cipher));
+        assert_eq!(suite.decrypt(&key, USAGE, &cipher), Some(plain));
+
+        for place in 0..cipher.len() {
+            let mut damaged = cipher.clone();
+            damaged[place] ^= 1;
+            assert_eq!(suite.decrypt(&key, USAGE, &damaged), None);
+            assert_eq!(suite.decrypt(&key, USAGE, &cipher[..place]), None);
+        }
+    }
+
+    let plain: Vec<u8> = (0..21).collect();
+    for (suite, checksum) in [
+        (AesSha2::Aes128, "d78367186643d67b411cba9139fc1dee"),
+        (
+            AesSha2::Aes256,
+            "45ee791567eefca37f4ac1e0222de80d43c3bfa06699672a",
+        ),
+    ] {
+        assert_eq!(suite.checksum(&key_of(suite), USAGE, &plain), hex(checksum));
+    }
 }
 
 /// A login whose only KDC accepts connections and says nothing.

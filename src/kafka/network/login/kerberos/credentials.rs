@@ -1,0 +1,112 @@
+//! Reads the keytab and `krb5.conf`, and says which key, realms and KDCs a login uses. Must not use
+//! the network.
+
+use truemirror_config::{Keytab, read_limited};
+
+use super::key::{Key, KeyType};
+use super::keytab::{self, Account};
+use super::krb5_conf::Krb5Conf;
+
+const LARGEST_KEYTAB_BYTES: usize = 1 << 20;
+
+pub(super) struct Credentials {
+    pub(super) account: Account,
+    pub(super) conf: Krb5Conf,
+    settings: Keytab,
+}
+
+impl Credentials {
+    /// Blocks while the file system does.
+    pub(super) fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
+        let conf = Krb5Conf::of_process();
+
+        let file = settings.file.display();
+        let bytes = read_limited(&settings.file, LARGEST_KEYTAB_BYTES)
+            .map_err(|error| format!("{file} cannot be read: {error}"))?;
+        let account = keytab::account_of(&bytes, principal, conf.default_realm())
+            .map_err(|why| format!("{file} {why}"))?;
+
+        let credentials = Self {
+            account,
+            conf,
+            settings,
+        };
+        credentials.kdcs(&credentials.account.realm)?;
+        Ok(credentials)
+    }
+
+    /// At least one KDC of `realm`. The error has the cause and the remedy.
+    pub(super) fn kdcs(&self, realm: &str) -> Result<Vec<String>, String> {
+        let is_ours = realm == self.account.realm;
+        if is_ours && !self.settings.kdcs.is_empty() {
+            return Ok(self.settings.kdcs.clone());
+        }
+
+        let listed = self.conf.kdcs(realm).into_iter();
+        let (proxies, kdcs): (Vec<_>, Vec<_>) = listed.partition(|kdc| kdc.contains("://"));
+        if !kdcs.is_empty() {
+            return Ok(kdcs);
+        }
+
+        let cause = if !proxies.is_empty() {
+            "truemirror uses no KDC proxy".to_owned()
+        } else if let Some(unread) = self.conf.unread.first() {
+            unread.clone()
+        } else {
+            format!("truemirror does not ask DNS; `dig SRV _kerberos._tcp.{realm}` does")
+        };
+        let or_key = if is_ours { ", or in kerberos_kdcs" } else { "" };
+        Err(format!(
+            "{} names no KDC for the realm {realm} ({cause}): name the KDCs in that file, or in \
+             another one with KRB5_CONFIG{or_key}",
+            self.conf.paths
+        ))
+    }
+
+    /// `kerberos_kdcs` replaces all KDCs that `krb5.conf` has for our realm.
+    pub(super) fn primary_kdcs(&self) -> Vec<String> {
+        if !self.settings.kdcs.is_empty() {
+            return Vec::new();
+        }
+        self.conf.primary_kdcs(&self.account.realm)
+    }
+
+    /// The realms that may have the principal of a broker, in the order in which they are asked.
+    /// Without an entry in `[domain_realm]`, MIT asks our realm, and Java the default realm.
+    pub(super) fn realms_of(&self, host: &str) -> Vec<&str> {
+        let ours = self.account.realm.as_str();
+        let mut realms = match self.conf.realm_of_host(host) {
+            Some(mapped) => vec![mapped, ours],
+            None => vec![ours, self.conf.default_realm().unwrap_or(ours)],
+        };
+        realms.dedup();
+        realms
+    }
+
+    /// The types that a request offers, with those of the keytab first. The others can still be the
+    /// type of a session key.
+    pub(super) fn key_types(&self) -> [KeyType; 4] {
+        let keys = &self.account.keys;
+        let place = |kind: &KeyType| keys.iter().position(|key| key.kind == *kind);
+
+        let mut kinds = KeyType::ALL;
+        kinds.sort_by_key(|kind| place(kind).unwrap_or(keys.len()));
+        kinds
+    }
+
+    /// Our best key among the types that the KDC has named, or among all if it has named none.
+    pub(super) fn key_among(&self, named: &[KeyType]) -> Result<&Key, String> {
+        let mut keys = self.account.keys.iter();
+        let key = keys.find(|key| named.is_empty() || named.contains(&key.kind));
+
+        key.ok_or_else(|| {
+            let names: Vec<_> = named.iter().map(|kind| kind.name()).collect();
+            format!(
+                "the KDC wants a key of the type {}, and {} has none: export the keytab with this \
+                 type",
+                names.join(" or "),
+                self.settings.file.display()
+            )
+        })
+    }
+}
