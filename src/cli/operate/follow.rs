@@ -161,7 +161,7 @@ fn warnings(switch: &SwitchValue) -> String {
 fn done_text(mirror: &str, switch: &SwitchValue) -> String {
     let source = if switch.options.fence {
         "The write fence stays at the source, so that old producers fail. A mirror in the other \
-         direction takes it over."
+         direction takes it over. A program that manages the ACLs there must ignore User:*."
     } else {
         "The source still accepts writes, and truemirror does not copy them. Keep its producers \
          stopped."

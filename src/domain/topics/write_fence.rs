@@ -172,10 +172,11 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
 
-/// The advice at the end of a message that says that a fence is gone.
-pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore the \
-                              denied principals (Strimzi's User Operator: \
-                              STRIMZI_IGNORED_USERS_PATTERN, with [*] for User:*)";
+/// The advice at the end of a message that says that a fence is gone, or can go.
+pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore User:* \
+                              (Strimzi: STRIMZI_IGNORED_USERS_PATTERN), make truemirror a super \
+                              user there (Strimzi: superUsers), and set mirror.read_only to acl: \
+                              docs/guide/kubernetes.md#keep-the-write-fence";
 
 #[cfg(test)]
 mod tests {

@@ -1,9 +1,11 @@
 //! Carries out one switch from its record: does the tasks, and records each step before its effect.
 //! Must not decide when the copy is complete: `domain::failover::switch` does.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
@@ -79,8 +81,8 @@ pub(super) struct SwitchRun<'s> {
     /// The records and commits that applications can miss. These become warnings if the switch
     /// reaches its stop. `None` until this process has looked for them.
     losses: Option<Vec<String>>,
-    /// The warning about share groups, as of the last copy of the commits.
-    share_group_warning: Option<String>,
+    /// The warnings about share groups and the write fence, as of the last copy of the commits.
+    last_warnings: Vec<String>,
 }
 
 impl<'s> SwitchRun<'s> {
@@ -90,7 +92,7 @@ impl<'s> SwitchRun<'s> {
             clock,
             switch,
             losses: None,
-            share_group_warning: None,
+            last_warnings: Vec::new(),
         }
     }
 
@@ -223,15 +225,20 @@ impl<'s> SwitchRun<'s> {
             unknown @ None => unknown.insert(Box::pin(switcher.losses(topics)).await),
         };
 
+        let is_fenced = self.switch.options.fence;
+        let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
+
         // The comparison of the logs follows, and sees the markers of all transactions that have
         // ended by now.
-        let (transactions, commits, share_group_warning, failed_jobs) = tokio::join!(
+        let (transactions, commits, share_group_warning, fence_warning, failed_jobs) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.copy_commits(topics),
             Box::pin(switcher.share_group_warning(topics)),
+            OptionFuture::from(fence_warning),
             switcher.context().jobs.last_rounds()
         );
-        self.share_group_warning = share_group_warning;
+        self.last_warnings = Vec::from_iter(share_group_warning);
+        self.last_warnings.extend(fence_warning.flatten());
 
         let jobs = check_failures(failed_jobs, losses);
         match jobs.and(transactions).and(commits) {
@@ -288,7 +295,7 @@ impl<'s> SwitchRun<'s> {
     /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         let losses = self.losses.take().unwrap_or_default();
-        for warning in losses.into_iter().chain(self.share_group_warning.take()) {
+        for warning in losses.into_iter().chain(take(&mut self.last_warnings)) {
             self.add_warning(warning);
         }
         self.switch.spend(self.time_since_last_record());

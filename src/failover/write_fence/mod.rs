@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::access::acls::AclRule;
@@ -37,6 +38,9 @@ use self::fences::{Fences, UpstreamRecords, will_remove_denial};
 
 /// Pause between two rounds of the job.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// The time limit of the test for a super user. Producers wait meanwhile.
+const EXEMPTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The ids of the fences that a WARN has named.
 #[derive(Debug, Default)]
@@ -157,6 +161,27 @@ impl WriteFence {
             );
         }
         Ok(())
+    }
+
+    /// The warning if the way back of a pair cannot keep the fence of these topics. Only a fence
+    /// that is in force tells a super user from a principal with all rights.
+    pub(crate) async fn hand_over_warning(&self, topics: &[Arc<str>]) -> Option<String> {
+        let pairing = self.context.states.pairing(&self.context.mirror)?;
+        let source = &pairing.names.source;
+
+        let is_exempt = self.denials().is_exempt(topics.first()?);
+        let condition = match timeout(EXEMPTION_TIMEOUT, is_exempt).await {
+            Ok(Ok(true)) => return None,
+            Ok(Ok(false)) => format!("truemirror is no super user at {source}, so"),
+            Ok(Err(_)) | Err(_) => {
+                format!("{source} has not shown whether truemirror is a super user. If it is none,")
+            }
+        };
+        Some(format!(
+            "{condition} the way back replaces the write fence by one ACL for each named writer. \
+             Strimzi's User Operator removes such ACLs, and they do not stop a producer that has \
+             its right through User:*. {KEEP_FENCE}"
+        ))
     }
 
     /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an

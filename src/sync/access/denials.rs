@@ -2,6 +2,8 @@
 //! change. Must not decide which, nor record them.
 
 use std::collections::BTreeSet;
+use std::slice::from_ref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -12,6 +14,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::{
     ACLS_AT_ONCE, create_acls, delete_acls, describe_acls, describe_acls_of_kind,
 };
+use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
 use truemirror_kafka::admin::{AdminError, Refusal};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_wire::error_code::ErrorCode;
@@ -52,6 +55,24 @@ impl Denials<'_> {
         let of_any_topic = rule(&"".into());
         let rules = describe_acls_of_kind(&connection, &of_any_topic, self.timeout).await;
         rules.map_err(|error| self.error(&error))
+    }
+
+    /// True if every broker lets us write to a topic that is denied to all users. Only super users
+    /// may.
+    pub async fn is_exempt(self, topic: &Arc<str>) -> Result<bool, AclError> {
+        let brokers: Vec<BrokerId> = self.cluster.leaders().brokers.keys().copied().collect();
+        let answers = brokers
+            .into_iter()
+            .map(|broker| self.may_write_at(broker, topic));
+        let answers = try_join_all(answers).await?;
+        Ok(!answers.is_empty() && !answers.contains(&false))
+    }
+
+    async fn may_write_at(self, broker: BrokerId, topic: &Arc<str>) -> Result<bool, AclError> {
+        let connection = self.cluster.broker(broker, Lane::Control).await?;
+        let rights = allowed(&connection, from_ref(topic), self.timeout).await;
+        let rights = rights.map_err(|error| self.error(&error.into()))?;
+        Ok(rights.get(topic).is_some_and(|bits| !lacks(*bits, WRITE)))
     }
 
     /// Creates denials. Does not wait for the brokers: see [`Self::wait_until_applied`].

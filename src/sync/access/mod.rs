@@ -2,6 +2,7 @@
 
 pub mod acl_error;
 pub mod acls;
+mod denial_watch;
 pub mod denials;
 pub mod left_fences;
 pub mod quotas;

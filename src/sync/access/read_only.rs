@@ -31,6 +31,7 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
+use crate::access::denial_watch::DenialWatch;
 use crate::access::standbys::standbys;
 use crate::access::super_user::{Principal, wait_for_rules};
 use crate::jobs::RoundError;
@@ -272,6 +273,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
     };
     let context = read_only.context.clone();
     let job = ReadOnlyCheck {
+        denial_watch: DenialWatch::new(context.clone(), read_only.policy),
         read_only,
         states_version: context.states.model().watch(),
         context: context.clone(),
@@ -340,6 +342,7 @@ struct ReadOnlyCheck {
     context: MirrorContext,
     states_version: watch::Receiver<u64>,
     checks: Checks,
+    denial_watch: DenialWatch,
     /// Whether our principal is a super user, and when that was found out.
     principal: Option<(Principal, Instant)>,
 }
@@ -399,6 +402,10 @@ impl ReadOnlyCheck {
             self.checks.pending.clear();
             self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
+            // The fence of a switch needs no action, but somebody can remove it.
+            if self.denial_watch.is_due(now) {
+                self.denial_watch.look(&self.read_only.lock).await;
+            }
             return None;
         }
 
@@ -409,6 +416,9 @@ impl ReadOnlyCheck {
         if !self.checks.is_due(pending, now, interval) {
             return None;
         }
+
+        // The policy creates a removed ACL again, so the watch comes first.
+        self.denial_watch.look(&self.read_only.lock).await;
         Some(self.enforce_policy(&topics).await.map_err(round_error))
     }
 

@@ -7,7 +7,6 @@
 //! removes them.
 
 use std::collections::BTreeMap;
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +18,6 @@ use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_only::topic_of;
 use truemirror_domain::topics::write_fence::{ClusterAcls, denial, is_taking_over, may_take_over};
-use truemirror_domain::types::BrokerId;
-use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
-use truemirror_kafka::cluster::Lane;
 
 use super::context::Context;
 use super::step_error::StepError;
@@ -113,7 +109,7 @@ async fn record_as_ours(
     };
     let fenced = fences.iter().find(|(topic, _)| acls.has_fence(topic));
     let adopts = match fenced {
-        Some((topic, _)) => may_write(context, topic).await?,
+        Some((topic, _)) => denials(context).is_exempt(topic).await?,
         None => false,
     };
 
@@ -175,20 +171,6 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
          the other writers. Grant this principal the state topic, with the name that the brokers \
          use for it: {grant}"
     ))
-}
-
-/// True if every broker lets us write to a topic that has a fence. Only super users may.
-async fn may_write(context: &Context, topic: &Arc<str>) -> Result<bool, StepError> {
-    let metadata = context.destination.leaders();
-    let brokers: Vec<BrokerId> = metadata.brokers.keys().copied().collect();
-    for broker in &brokers {
-        let connection = context.destination.broker(*broker, Lane::Control).await?;
-        let rights = allowed(&connection, from_ref(topic), context.request_timeout).await?;
-        if rights.get(topic).is_none_or(|bits| lacks(*bits, WRITE)) {
-            return Ok(false);
-        }
-    }
-    Ok(!brokers.is_empty())
 }
 
 /// The recorded ACLs of a topic.

@@ -1,17 +1,20 @@
 //! The write fence of `switch --fence`, and its hand-over to the way back. At the fenced cluster
 //! truemirror is the user `copier`, and the producer is the user `mirror`. Neither is a super user.
 
+use std::path::Path;
+
 use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, guarded_pair, read, rule,
+    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, delete, guarded_pair,
+    read, rule, wait_rules,
 };
 use crate::security::read_only::{allow, assert_refused, deny, stranger};
 use crate::support::daemon::{Daemon, config};
-use crate::support::kafka::unique;
-use crate::support::operate::{check, done, refused};
+use crate::support::kafka::{KafkaCluster, unique};
+use crate::support::operate::{check, done, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::security::{PASSWORD, add_scram_user, secret_file};
-use crate::support::status::wait_mirrored;
+use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce};
 
 /// The producer has no rights at the standby.
@@ -25,6 +28,22 @@ const SWITCH: [&str; 7] = [
     "--fence",
 ];
 
+/// Gives `copier` all rights, and lets the producer write to the topic.
+async fn add_copier(home: &KafkaCluster, topic: &str) {
+    add_scram_user(home, "copier", PASSWORD).await;
+    let resources = [(TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster")];
+    let rights =
+        resources.map(|(kind, name)| rule((kind, name, LITERAL), "copier", "*", ALL, ALLOW));
+    create(home, &[&rights[..], &[allow(topic)]].concat()).await;
+}
+
+fn copier_login(table: &str, directory: &Path) -> String {
+    let file = secret_file(directory, PASSWORD);
+    format!(
+        "[{table}.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"SCRAM-SHA-256\"\nusername = \"copier\"\npassword_file = {file:?}\n"
+    )
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     let turn = guarded_pair().await;
@@ -32,19 +51,10 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     let standby = turn.source;
     let topic = unique("fenced");
     home.create_topic(&topic, 1, 1, &[]).await;
-    add_scram_user(home, "copier", PASSWORD).await;
-    let resources = [(TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster")];
-    let rights =
-        resources.map(|(kind, name)| rule((kind, name, LITERAL), "copier", "*", ALL, ALLOW));
-    create(home, &[&rights[..], &[allow(&topic)]].concat()).await;
+    add_copier(home, &topic).await;
     let granted = all(home).await;
     let directory = tempfile::tempdir().unwrap();
-    let file = secret_file(directory.path(), PASSWORD);
-    let login = |table: &str| {
-        format!(
-            "[{table}.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"SCRAM-SHA-256\"\nusername = \"copier\"\npassword_file = {file:?}\n"
-        )
-    };
+    let login = |table| copier_login(table, directory.path());
     let secured = home.bootstrap();
     let plain = standby.direct_bootstrap();
     let writer = stranger(home).await;
@@ -110,31 +120,116 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     assert_eq!(warned.len(), 1, "{warned:#?}");
 }
 
+/// Returns the first mirror, and its way back, which has taken the fence over.
+async fn switch_as_super_user(
+    home: &KafkaCluster,
+    standby: &KafkaCluster,
+    topic: &str,
+) -> (Daemon, Daemon) {
+    home.create_topic(topic, 1, 1, &[]).await;
+    create(home, &[allow(topic)]).await;
+    let writer = stranger(home).await;
+    writer.produce(topic, 0, &records(1, 10)).await;
+    let at_home = home.direct_bootstrap();
+    let at_standby = standby.direct_bootstrap();
+    let mut forth = Daemon::start(&config(&at_home, &at_standby, &[topic], ""));
+    wait_mirrored(&mut forth, topic, 0).await;
+    done(&mut forth, &SWITCH).await;
+
+    produce(standby, topic, 0, &records(2, 10)).await;
+    let mut back = Daemon::start(&config(&at_standby, &at_home, &[topic], ""));
+    arrives(standby, home, &[topic]).await;
+    wait_mirrored(&mut back, topic, 0).await;
+    assert!(all(home).await.contains(&deny(topic)));
+    assert_refused(&writer, topic).await;
+    (forth, back)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_of_a_super_user_keeps_the_fence() {
     let turn = guarded_pair().await;
     let home = turn.destination;
     let standby = turn.source;
     let topic = unique("fenced-super");
-    home.create_topic(&topic, 1, 1, &[]).await;
-    create(home, &[allow(&topic)]).await;
-    let writer = stranger(home).await;
-    writer.produce(&topic, 0, &records(1, 10)).await;
-    let at_home = home.direct_bootstrap();
-    let at_standby = standby.direct_bootstrap();
-    let mut forth = Daemon::start(&config(&at_home, &at_standby, &[&topic], ""));
-    wait_mirrored(&mut forth, &topic, 0).await;
-    done(&mut forth, &SWITCH).await;
+    let (_forth, mut back) = switch_as_super_user(home, standby, &topic).await;
 
-    produce(standby, &topic, 0, &records(2, 10)).await;
-    let mut back = Daemon::start(&config(&at_standby, &at_home, &[&topic], ""));
-    arrives(standby, home, &[&topic]).await;
-    wait_mirrored(&mut back, &topic, 0).await;
-    assert!(all(home).await.contains(&deny(&topic)));
-    assert_refused(&writer, &topic).await;
     done(&mut back, &SWITCH[..6]).await;
     stranger(home)
         .await
         .produce(&topic, 0, &records(3, 1))
+        .await;
+}
+
+/// Adds keys to the `[[mirror]]` of a file.
+fn with_keys(file: &str, keys: &str) -> String {
+    file.replace("name = \"test\"", &format!("name = \"test\"\n{keys}"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
+    let turn = guarded_pair().await;
+    let home = turn.destination;
+    let at_standby = turn.source.direct_bootstrap();
+    let directory = tempfile::tempdir().unwrap();
+    let copier = copier_login("mirror.source", directory.path());
+
+    for (at_home, login, warns) in [
+        (home.bootstrap(), copier.as_str(), true),
+        (home.direct_bootstrap(), "", false),
+    ] {
+        let topic = unique("fenced-pair");
+        home.create_topic(&topic, 1, 1, &[]).await;
+        produce(home, &topic, 0, &records(1, 10)).await;
+        add_copier(home, &topic).await;
+        let file = config(&at_home, &at_standby, &[&topic], login);
+        let mut forth = Daemon::start(&with_keys(&file, "pair = \"back\""));
+        wait_mirrored(&mut forth, &topic, 0).await;
+
+        let printed = done(&mut forth, &SWITCH).await;
+        for words in ["WARNING: truemirror is no super user", "superUsers"] {
+            assert_eq!(printed.contains(words), warns, "{printed}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
+    let turn = guarded_pair().await;
+    let active = turn.source;
+    let standby = turn.destination;
+    let topic = unique("opened");
+    active.create_topic(&topic, 1, 1, &[]).await;
+    produce(active, &topic, 0, &records(1, 10)).await;
+    let file = config(
+        &active.direct_bootstrap(),
+        &standby.direct_bootstrap(),
+        &[&topic],
+        "",
+    );
+    let mut daemon = Daemon::start(&with_keys(&file, "pair = \"back\"\nread_only = \"acl\""));
+    wait_rules(standby, &[deny(&topic)]).await;
+    wait_rounds(&mut daemon, "read_only", 2).await;
+
+    delete(standby, Some(&deny(&topic))).await;
+    poll_until("status has the task", async || {
+        let printed = text(&operate(&mut daemon, &["status"]).await.stdout);
+        printed
+            .contains("STRIMZI_IGNORED_USERS_PATTERN")
+            .then_some(())
+            .ok_or(printed)
+    })
+    .await;
+    wait_rules(standby, &[deny(&topic)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_of_a_super_user_reports_the_removal_of_its_fence() {
+    let turn = guarded_pair().await;
+    let home = turn.destination;
+    let topic = unique("opened-super");
+    let (_forth, back) = switch_as_super_user(home, turn.source, &topic).await;
+
+    delete(home, Some(&deny(&topic))).await;
+    back.wait_logged(&["WARN", "somebody has removed", &topic])
         .await;
 }

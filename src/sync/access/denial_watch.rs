@@ -1,0 +1,116 @@
+//! Reports that somebody has removed an ACL with which the mirror denies Write to all users at its
+//! destination. Must not change an ACL. `standby_fence` watches the ACLs for named writers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::sync::RwLock;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::read_only::{ReadOnlyPolicy, rule};
+use truemirror_domain::topics::write_fence::{KEEP_FENCE, may_take_over};
+
+use super::acl_error::AclError;
+use super::denials::Denials;
+use crate::jobs::context::MirrorContext;
+
+pub(super) struct DenialWatch {
+    context: MirrorContext,
+    policy: ReadOnlyPolicy,
+    /// The topics whose ACL existed at the last look. A record alone proves no ACL, because its
+    /// creation can have been interrupted.
+    seen: BTreeSet<Arc<str>>,
+    next_look: Instant,
+}
+
+/// The stop of a topic removes its ACL.
+fn expects_acl(record: &TopicValue) -> bool {
+    record.write_denied && may_take_over(record)
+}
+
+impl DenialWatch {
+    pub(super) fn new(context: MirrorContext, policy: ReadOnlyPolicy) -> Self {
+        Self {
+            context,
+            policy,
+            seen: BTreeSet::new(),
+            next_look: Instant::now(),
+        }
+    }
+
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        now >= self.next_look
+    }
+
+    /// `changes` is the lock that truemirror holds while it creates or removes such ACLs.
+    pub(super) async fn look(&mut self, changes: &RwLock<()>) {
+        self.next_look = Instant::now() + self.context.refresh_interval;
+        if let Err(error) = Box::pin(self.report_removals(changes)).await {
+            debug!(mirror = %self.context.mirror, ?error, "the ACLs are checked again later");
+        }
+    }
+
+    async fn report_removals(&mut self, changes: &RwLock<()>) -> Result<(), AclError> {
+        let mut removed = self.missing().await?;
+        if removed.is_empty() {
+            return Ok(());
+        }
+
+        // The read model can lag behind a removal by truemirror itself. Under the lock, the
+        // coordinator's records show it.
+        let MirrorContext { states, mirror, .. } = &self.context;
+        let _lock = changes.write().await;
+        let (_, records) = states.records_here(mirror).await?;
+        removed.retain(|topic| records.get(topic).is_some_and(expects_acl));
+        if removed.is_empty() {
+            return Ok(());
+        }
+
+        warn!(
+            %mirror, topics = abridged(&removed, 5),
+            "somebody has removed the ACL that denied Write at the destination. {KEEP_FENCE}"
+        );
+        if states.pairing(mirror).is_some() {
+            states
+                .set_notes(mirror, removed.clone(), Note::FenceRemoved)
+                .await?;
+        }
+        // Nothing creates this ACL again. Without its record, `fence_standby` fences the topic.
+        if self.policy == ReadOnlyPolicy::Detect {
+            states.forget_denials(Arc::clone(mirror), removed).await?;
+        }
+        Ok(())
+    }
+
+    /// The topics whose ACL has existed, and does not exist now.
+    async fn missing(&mut self) -> Result<Vec<Arc<str>>, AclError> {
+        let mut records = self.context.states.model().topics(&self.context.mirror);
+        records.retain(|_, record| expects_acl(record));
+        self.seen.retain(|topic| records.contains_key(topic));
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let denials = Denials {
+            cluster: &self.context.destination,
+            timeout: self.context.request_timeout,
+        };
+        let existing = denials.existing().await?;
+
+        let mut missing = Vec::new();
+        for (topic, record) in records {
+            // The fence of a switch is adopted only if it exists.
+            let is_adopted =
+                self.policy == ReadOnlyPolicy::Detect && record.write_fences.taken.is_some();
+            if existing.contains(&rule(&topic)) {
+                self.seen.insert(topic);
+            } else if self.seen.remove(&topic) || is_adopted {
+                missing.push(topic);
+            }
+        }
+        Ok(missing)
+    }
+}
