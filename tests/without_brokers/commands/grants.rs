@@ -104,3 +104,19 @@ fn an_unknown_principal_gets_no_rights_until_it_is_named() {
         );
     }
 }
+
+#[test]
+fn the_form_of_strimzi_has_a_document_for_each_cluster_and_names_stay_text() {
+    let group = "a\": #b";
+    let yaml = text(&grants("", group, &["--strimzi"]).stdout);
+    let users: Vec<serde_json::Value> = serde_saphyr::from_multiple(&yaml).unwrap();
+
+    assert_eq!(users.len(), 2, "{yaml}");
+    for user in users {
+        let acls = user["spec"]["authorization"]["acls"].as_array().unwrap();
+        assert!(
+            acls.iter().any(|acl| acl["resource"]["name"] == group),
+            "{yaml}"
+        );
+    }
+}

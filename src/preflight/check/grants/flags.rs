@@ -30,6 +30,9 @@ pub struct GrantFlags {
         requires = "side"
     )]
     admin_config: Option<String>,
+    /// Print the rights as the ACLs of a KafkaUser, because Strimzi removes all others
+    #[arg(long, requires = "only_grants", conflicts_with_all = ["principal", "admin_config"])]
+    strimzi: bool,
 }
 
 /// The values of `--for`. [`Extras`] explains them.
@@ -63,6 +66,7 @@ pub struct GrantOptions {
     pub(super) side: Option<Side>,
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
+    pub(super) is_for_strimzi: bool,
 }
 
 impl GrantOptions {
@@ -84,6 +88,7 @@ impl GrantOptions {
             side: Side::BOTH.into_iter().find(is_named),
             principal: flags.principal.clone(),
             admin_file: flags.admin_config.clone(),
+            is_for_strimzi: flags.strimzi,
         }
     }
 

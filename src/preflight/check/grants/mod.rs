@@ -4,6 +4,7 @@ mod flags;
 mod needed;
 mod observed;
 mod rights;
+mod table;
 
 use std::fmt;
 
@@ -19,6 +20,7 @@ use truemirror_kafka::cluster::tools::{Grantee, Tools, quoted};
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
+pub use self::table::{RIGHTS, Resource, Right, When};
 use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
 
@@ -36,6 +38,9 @@ pub(super) struct Script {
     /// Who gets the rights. The script stands for each remedy with the same grantee.
     #[serde(skip)]
     pub(super) grantee: Option<Grantee>,
+    /// The rights that the cluster shows to be missing, in words.
+    #[serde(skip)]
+    pub(super) missing: Vec<String>,
     /// The file of `--command-config`.
     command_config: Option<String>,
     commands: Vec<String>,
@@ -44,30 +49,11 @@ pub(super) struct Script {
 impl Script {
     fn new(config: &Config, account: &Account<'_>, options: &GrantOptions) -> Self {
         let tools = account.tools();
-        let named = |principal| {
-            tools
-                .clone()
-                .with_names(principal, options.admin_file.clone())
-        };
-        let mut commands = account.rights.commands(&named(options.principal.clone()));
-
-        // If the controllers' listener has no login, the brokers are anonymous there too, so the
-        // anonymous user already has the right to join.
-        if tools.side() == Side::Destination
-            && let Some(takeover) = &config.destination.takeover
-            && takeover.security.principal() != "User:ANONYMOUS"
-        {
-            let controllers = Endpoint {
-                security: &takeover.security,
-                ..account.endpoint
-            };
-            let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.name], &["--cluster"]);
-            let command = grant(named(None).with_login(controllers.secured()));
-            // The script already grants this right to our principal at the brokers.
-            if command != grant(named(None)) {
-                commands.push(command);
-            }
-        }
+        let named = tools
+            .clone()
+            .with_names(options.principal.clone(), options.admin_file.clone());
+        let mut commands = account.rights.commands(&named);
+        commands.extend(grant_at_controllers(config, account, options));
 
         Self {
             side: tools.side().to_string(),
@@ -76,11 +62,35 @@ impl Script {
                 && options.extras.switch
                 && options.extras.replay,
             bootstrap_server: tools.server().to_owned(),
-            grantee: named(options.principal.clone()).grantee(),
+            grantee: named.grantee(),
+            missing: Vec::new(),
             command_config: tools.admin_file().map(str::to_owned),
             commands,
         }
     }
+}
+
+/// The command for the login of a takeover at the controllers, if that is another principal.
+fn grant_at_controllers(
+    config: &Config,
+    account: &Account<'_>,
+    options: &GrantOptions,
+) -> Option<String> {
+    let security = &config.destination.takeover.as_ref()?.security;
+    // If the controllers' listener has no login, the brokers are anonymous there too, so the
+    // anonymous user already has the right to join.
+    if account.endpoint.side != Side::Destination || security.principal() == "User:ANONYMOUS" {
+        return None;
+    }
+
+    let controllers = Endpoint {
+        security,
+        ..account.endpoint
+    };
+    let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.name], &["--cluster"]);
+    let at_brokers = account.tools().with_names(None, options.admin_file.clone());
+    let command = grant(at_brokers.clone().with_login(controllers.secured()));
+    (command != grant(at_brokers)).then_some(command)
 }
 
 impl fmt::Display for Script {
@@ -89,6 +99,7 @@ impl fmt::Display for Script {
         let side = &self.side;
         let server = quoted(&self.bootstrap_server);
         write!(f, "# Paste this to grant all rights at the {side} {server}")?;
+        f.write_str("\n# Strimzi removes such ACLs: use check --grants --strimzi there")?;
         if let Some(file) = self.command_config.as_deref().map(quoted) {
             write!(
                 f,
@@ -132,9 +143,14 @@ pub(super) async fn lacking(
         // With IAM there are no commands, and the rows name the missing rights.
         if !account.tools().has_iam()
             && let Some(connected) = connection(reached, &account)
-            && observed::lacks_any(connected, &account.rights).await
         {
-            scripts.push(Script::new(config, &account, options));
+            let missing = observed::missing(connected, &account.rights).await;
+            if !missing.is_empty() {
+                scripts.push(Script {
+                    missing: missing.in_words(),
+                    ..Script::new(config, &account, options)
+                });
+            }
         }
     }
     scripts
@@ -144,7 +160,8 @@ pub(super) async fn lacking(
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Grants {
-    /// Only commands, with an empty line between two clusters.
+    /// Only commands, with an empty line between two clusters. With `--strimzi`, a YAML document
+    /// for each cluster.
     pub script: String,
     /// Lines for standard error.
     pub notes: Vec<String>,
@@ -220,7 +237,10 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
                 notes.push(format!("{cluster} has no authorizer and needs no commands"));
                 continue;
             }
-            if !observed::lacks_any(connected, &account.rights).await {
+            if observed::missing(connected, &account.rights)
+                .await
+                .is_empty()
+            {
                 notes.push(format!(
                     "{cluster} shows no missing right. If it has \
                      allow.everyone.if.no.acl.found=true, do not run its commands: they would \
@@ -229,7 +249,22 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
             }
         }
 
-        scripts.push(commands.join("\n"));
+        if !options.is_for_strimzi {
+            scripts.push(commands.join("\n"));
+            continue;
+        }
+
+        let side = account.endpoint.side;
+        let server = quoted(account.tools().server());
+        let spec = account.rights.strimzi_spec();
+        scripts.push(format!(
+            "---\n# For the KafkaUser at the {side} {server}\n{spec}"
+        ));
+        if grant_at_controllers(config, &account, options).is_some() {
+            notes.push(format!(
+                "the user of [destination.takeover.security] also needs ClusterAction on {cluster}"
+            ));
+        }
     }
 
     Grants {

@@ -1,33 +1,18 @@
-//! Decides which rights a configuration needs; `docs/reference/permissions.md` has the same as a
-//! table. Must not send requests, nor depend on the topics and groups that exist: a principal
-//! without rights sees none.
+//! Applies the table of rights to a configuration. Must not send requests, nor depend on the topics
+//! and groups that exist: a principal without rights sees none.
 
 use truemirror_config::{Config, Mirror, Scope};
 use truemirror_domain::address::Address;
 use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
-use truemirror_kafka::admin::permissions::{
-    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL,
-    Operation, READ, WRITE,
-};
 use truemirror_kafka::cluster::tools::Tools;
 
 use super::rights::{Kind, Rights};
+use super::table::{RIGHTS, Resource, When};
 use crate::mirrors::Endpoint;
-
-/// On a topic at the destination. DeleteRecords needs `Delete`, and CreatePartitions needs `Alter`.
-const COPY: &[Operation] = &[
-    CREATE,
-    WRITE,
-    READ,
-    DELETE,
-    DESCRIBE,
-    ALTER,
-    ALTER_CONFIGS,
-    DESCRIBE_CONFIGS,
-];
 
 /// The name of a rescue topic begins with at least so many characters of its topic's name.
 const KEPT_IN_RESCUE_NAME: usize = 200;
@@ -103,11 +88,12 @@ pub(super) fn needed<'c>(
                 OnDivergence::Fail if extras.failback => OnDivergence::Recreate,
                 policy => policy,
             },
+            takes_over: config.destination.takeover.is_some(),
             source_version: version_of(endpoint.servers),
             destination_version: version_of(&config.destination.bootstrap_servers),
         };
-        forth.add_source_rights(&mut at_source);
-        forth.add_destination_rights(&mut at_destination);
+        forth.add_rights(Side::Source, &mut at_source);
+        forth.add_rights(Side::Destination, &mut at_destination);
 
         if extras.failback {
             let back = Direction {
@@ -116,15 +102,13 @@ pub(super) fn needed<'c>(
                 } else {
                     OnDivergence::Recreate
                 },
+                takes_over: extras.back_takes_over,
                 source_version: forth.destination_version,
                 destination_version: forth.source_version,
                 ..forth
             };
-            back.add_source_rights(&mut at_destination);
-            back.add_destination_rights(&mut at_source);
-            if extras.back_takes_over {
-                add_takeovers(&mut at_source);
-            }
+            back.add_rights(Side::Source, &mut at_destination);
+            back.add_rights(Side::Destination, &mut at_source);
         }
 
         accounts.push(Account {
@@ -133,9 +117,6 @@ pub(super) fn needed<'c>(
         });
     }
 
-    if config.destination.takeover.is_some() {
-        add_takeovers(&mut at_destination);
-    }
     accounts.push(Account {
         endpoint: Endpoint::destination(config),
         rights: at_destination,
@@ -150,131 +131,87 @@ struct Direction<'c> {
     mirror: &'c Mirror,
     extras: Extras,
     on_divergence: OnDivergence,
+    takes_over: bool,
     source_version: Version,
     destination_version: Version,
 }
 
 impl Direction<'_> {
-    fn add_source_rights(&self, rights: &mut Rights) {
+    fn add_rights(&self, side: Side, rights: &mut Rights) {
+        for right in RIGHTS.iter().filter(|right| self.needs(right.when)) {
+            let operations = match side {
+                Side::Source => right.source,
+                Side::Destination => right.destination,
+            };
+            let (kind, scopes) = self.resolve(right.on, side);
+            rights.add(kind, &scopes, operations);
+        }
+    }
+
+    /// The Helm chart has the same conditions in `_rights.tpl`.
+    fn needs(&self, when: When) -> bool {
         let mirror = self.mirror;
-        let topics = Scope::of_all(&mirror.topics.filter.include);
-        rights.add(Kind::Topic, &topics, ORIGINAL);
-        // The source may be a destination too, now or after a failback. Without this right it hides
-        // its state topic.
-        rights.add(Kind::Topic, &[self.state_topic()], &[READ, DESCRIBE]);
+        let repairs = self.on_divergence != OnDivergence::Fail;
+        let older_version = self.source_version.min(self.destination_version);
 
-        let groups = self.groups();
-        rights.add(Kind::Group, &groups, &[DESCRIBE]);
-        if self.source_version == Version::Current {
-            rights.add(Kind::Group, &groups, &[DESCRIBE_CONFIGS]);
-        }
-
-        // The ACLs and the SCRAM users of applications.
-        rights.add_on_cluster(&[DESCRIBE]);
-        if mirror.quotas.sync {
-            rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
-        }
-
-        // The ACLs of the write fence, and the transactions that have no record yet.
-        if self.extras.switch {
-            rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
-            rights.add_on_cluster(&[ALTER]);
-        }
-
-        if self.extras.replay {
-            rights.add(Kind::Topic, &topics, &[WRITE]);
-            add_replays(rights);
-        }
-
-        if self.extras.drill {
-            rights.add(Kind::Topic, &[drill_scope()], ORIGINAL);
-            rights.add(Kind::Topic, &[drill_scope()], &[CREATE, WRITE, DELETE]);
-            if mirror.groups.sync {
-                rights.add(Kind::Group, &[drill_scope()], &[READ]);
+        match when {
+            When::Always => true,
+            When::Markers => self.destination_version > Version::Before3_8,
+            When::OldMarkers => self.destination_version == Version::Before3_8,
+            When::SourceGroupConfigs => self.source_version == Version::Current,
+            When::GroupConfigs => older_version == Version::Current,
+            When::Acls => {
+                !mirror.acls.filter.is_empty()
+                    || mirror.read_only == ReadOnlyPolicy::Acl
+                    || mirror.policy.fence_standby
             }
+            When::Quotas => mirror.quotas.sync,
+            When::CarriedCommits => mirror.groups.sync && !mirror.topics.filter.prefix.is_empty(),
+            When::Pair => mirror.pair.is_some(),
+            When::Repair => repairs,
+            When::Rescue => repairs && mirror.policy.rescue,
+            When::Recreation => self.on_divergence == OnDivergence::Recreate,
+            When::Takeover => self.takes_over,
+            When::Switch => self.extras.switch,
+            When::Replay => self.extras.replay,
+            When::Drill => self.extras.drill,
+            When::DrillCommits => self.extras.drill && mirror.groups.sync,
         }
     }
 
-    fn add_destination_rights(&self, rights: &mut Rights) {
-        let mirror = self.mirror;
-        let filter = &mirror.topics.filter;
-        let topics: Vec<_> = Scope::of_all(&filter.include)
-            .into_iter()
-            .map(|scope| scope.behind(filter.prefix.text()))
-            .collect();
-        rights.add(Kind::Topic, &topics, COPY);
-        let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
-        rights.add(Kind::Topic, &[self.state_topic()], &state);
+    fn resolve(&self, resource: Resource, side: Side) -> (Kind, Vec<Scope>) {
+        let name = |name: &str| vec![Scope::Name(name.to_owned())];
+        let prefix = |prefix: &str| vec![Scope::Prefix(prefix.to_owned())];
 
-        let rescue: Vec<Scope> = topics.iter().map(rescue_scope).collect();
-        match (self.on_divergence, mirror.policy.rescue) {
-            (OnDivergence::Fail, _) | (OnDivergence::Truncate, false) => {}
-            (_, true) => rights.add(Kind::Topic, &rescue, &[CREATE, WRITE, READ, DESCRIBE]),
-            // Before a deletion truemirror validates the new topic under such a name.
-            (_, false) => rights.add(Kind::Topic, &rescue, &[CREATE]),
+        match resource {
+            Resource::Topics => (Kind::Topic, self.topics(side)),
+            Resource::Originals => (Kind::Topic, self.topics(Side::Source)),
+            Resource::StateTopic => (Kind::Topic, name(&self.config.state.topic)),
+            Resource::RescueTopics => (
+                Kind::Topic,
+                self.topics(side).iter().map(rescue_scope).collect(),
+            ),
+            Resource::ReplayJournal => (Kind::Topic, name(JOURNAL_TOPIC)),
+            Resource::DrillTopics => (Kind::Topic, prefix(drill::PREFIX)),
+            Resource::AllTopics => (Kind::Topic, vec![Scope::All]),
+            Resource::Groups => (Kind::Group, self.groups()),
+            Resource::OwnGroup => (Kind::Group, name(&self.config.group.id)),
+            Resource::DrillGroups => (Kind::Group, prefix(drill::PREFIX)),
+            Resource::AllGroups => (Kind::Group, vec![Scope::All]),
+            Resource::ReplayIds => (Kind::TransactionalId, prefix(TRANSACTIONAL_PREFIX)),
+            Resource::AllTransactionalIds => (Kind::TransactionalId, vec![Scope::All]),
+            Resource::Cluster => (Kind::Cluster, vec![Scope::All]),
         }
+    }
 
-        // A repair waits for open transactions, and a coordinator lists only the transactional ids
-        // on which truemirror has Describe.
-        if self.on_divergence != OnDivergence::Fail {
-            rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
-        }
-
-        let members = Scope::Name(self.config.group.id.clone());
-        rights.add(Kind::Group, &[members], &[READ]);
-        let groups = self.groups();
-        rights.add(Kind::Group, &groups, &[READ]);
-        // A commit that is carried from a copy at the source needs Read on its original. The other
-        // direction has a configuration of its own, which mostly has the same patterns.
-        if mirror.groups.sync && !filter.prefix.is_empty() {
-            rights.add(Kind::Topic, &Scope::of_all(&filter.include), &[READ]);
-        }
-        // A pair removes the copied commits of a deleted group.
-        if mirror.pair.is_some() {
-            rights.add(Kind::Group, &groups, &[DELETE]);
-        }
-        if self.source_version.min(self.destination_version) == Version::Current {
-            rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
-        }
-        // After a repair and on a way back, truemirror moves every group that would skip records.
-        let goes_back = self.extras.failback && mirror.groups.sync;
-        if self.on_divergence != OnDivergence::Fail || goes_back {
-            rights.add(Kind::Group, &[Scope::All], &[READ]);
-        }
-
-        // Brokers show ClusterAction only to a principal with Describe, which Alter implies.
-        let markers: &[Operation] = match self.destination_version {
-            Version::Before3_8 => &[CLUSTER_ACTION, DESCRIBE],
-            Version::Before4 | Version::Current => &[ALTER],
+    fn topics(&self, side: Side) -> Vec<Scope> {
+        let filter = &self.mirror.topics.filter;
+        let prefix = match side {
+            Side::Source => "",
+            Side::Destination => filter.prefix.text(),
         };
-        rights.add_on_cluster(markers);
-        rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
-        // A switch raises epochs by elections, and its way back replaces the ACLs of the write
-        // fence.
-        if !mirror.acls.filter.is_empty()
-            || mirror.read_only == ReadOnlyPolicy::Acl
-            || self.extras.switch
-        {
-            rights.add_on_cluster(&[ALTER]);
-        }
-        if mirror.quotas.sync {
-            rights.add_on_cluster(&[ALTER_CONFIGS]);
-        }
-
-        // The rescue topics can be from a time with another policy.
-        if self.extras.replay {
-            rights.add(Kind::Topic, &rescue, &[READ, DESCRIBE]);
-            add_replays(rights);
-        }
-
-        if self.extras.drill {
-            rights.add(Kind::Topic, &[drill_scope()], COPY);
-            rights.add(Kind::Group, &[drill_scope()], &[READ]);
-        }
-    }
-
-    fn state_topic(&self) -> Scope {
-        Scope::Name(self.config.state.topic.clone())
+        let originals = Scope::of_all(&filter.include).into_iter();
+        originals.map(|scope| scope.behind(prefix)).collect()
     }
 
     /// The groups whose offsets are copied.
@@ -286,30 +223,12 @@ impl Direction<'_> {
     }
 }
 
-fn drill_scope() -> Scope {
-    Scope::Prefix(drill::PREFIX.to_owned())
-}
-
 fn rescue_scope(topics: &Scope) -> Scope {
     match topics {
         Scope::Name(name) => Scope::Prefix(rescue_prefix(name)),
         Scope::Prefix(prefix) => Scope::Prefix(prefix.chars().take(KEPT_IN_RESCUE_NAME).collect()),
         Scope::All => Scope::All,
     }
-}
-
-fn add_replays(rights: &mut Rights) {
-    let journal = Scope::Name(JOURNAL_TOPIC.to_owned());
-    rights.add(Kind::Topic, &[journal], &[CREATE, WRITE, READ, DESCRIBE]);
-    let ids = Scope::Prefix(TRANSACTIONAL_PREFIX.to_owned());
-    rights.add(Kind::TransactionalId, &[ids], &[WRITE]);
-}
-
-fn add_takeovers(rights: &mut Rights) {
-    rights.add_on_cluster(&[ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS]);
-    // The controller can place a new partition of any topic on truemirror, which must see it to
-    // move it away.
-    rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
 }
 
 #[cfg(test)]

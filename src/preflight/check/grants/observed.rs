@@ -1,6 +1,7 @@
 //! Reads the version, the authorizer and the present rights of a cluster, on which its script
 //! depends. Must not decide which rights are needed.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_config::Scope;
@@ -41,11 +42,13 @@ pub(super) async fn has_no_authorizer(connected: &Connected) -> bool {
     acls::has_no_authorizer(&connection, connected.timeout).await
 }
 
-/// True if the cluster shows that one of the rights is missing.
-pub(super) async fn lacks_any(connected: &Connected, rights: &Rights) -> bool {
-    lacks_on_topics(connected, &rights.of(Kind::Topic)).await
-        || lacks_on_groups(connected, &rights.of(Kind::Group)).await
-        || lacks_on_cluster(connected, &rights.of(Kind::Cluster)).await
+/// The rights that the cluster shows to be missing.
+pub(super) async fn missing(connected: &Connected, rights: &Rights) -> Rights {
+    let mut missing = Rights::default();
+    find_on_topics(connected, &rights.of(Kind::Topic), &mut missing).await;
+    find_on_groups(connected, &rights.of(Kind::Group), &mut missing).await;
+    find_on_cluster(connected, &rights.of(Kind::Cluster), &mut missing).await;
+    missing
 }
 
 type Needed<'r> = [(&'r Scope, Vec<Operation>)];
@@ -55,13 +58,16 @@ fn examples(needed: &Needed<'_>) -> Vec<Arc<str>> {
     scopes.map(|(scope, _)| scope.example().into()).collect()
 }
 
-fn lacks_one(bits: i32, operations: &[Operation]) -> bool {
-    operations.iter().any(|operation| lacks(bits, *operation))
+fn lacking(bits: i32, operations: &[Operation]) -> Vec<Operation> {
+    let operations = operations.iter().copied();
+    operations
+        .filter(|operation| lacks(bits, *operation))
+        .collect()
 }
 
-async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
+async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
     let Ok(connection) = connected.any().await else {
-        return false;
+        return;
     };
 
     let names: Vec<_> = examples(needed)
@@ -82,45 +88,53 @@ async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
         }
     }
 
-    names.iter().zip(needed).any(|(name, (_, operations))| {
-        let bits = rights.get(name);
-        bits.is_some_and(|bits| lacks_one(*bits, operations))
-    })
+    for (name, (scope, operations)) in names.iter().zip(needed) {
+        if let Some(bits) = rights.get(name) {
+            missing.add(Kind::Topic, from_ref(*scope), &lacking(*bits, operations));
+        }
+    }
 }
 
 /// Every broker shows a missing Describe, and the coordinator also a missing Read.
-async fn lacks_on_groups(connected: &Connected, needed: &Needed<'_>) -> bool {
+async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
     if needed.is_empty() {
-        return false;
+        return;
     }
 
     let names = examples(needed);
     let describe = |connection| describe_groups(connection, &names, connected.timeout);
     let responses = connected.on_each_broker(describe).await.into_iter();
-    let mut groups = responses.flat_map(|(_, groups)| groups.unwrap_or_default());
 
-    let needs_read = |group: &str| {
-        let mut scopes = names.iter().zip(needed);
-        scopes.any(|(name, (_, operations))| **name == *group && operations.contains(&READ))
-    };
-    groups.any(|group| match ErrorCode(group.error_code) {
-        ErrorCode::GROUP_AUTHORIZATION_FAILED => true,
-        ErrorCode::NONE => {
-            needs_read(group.group_id.as_str()) && lacks(group.authorized_operations, READ)
-        }
-        _ => false,
-    })
+    for group in responses.flat_map(|(_, groups)| groups.unwrap_or_default()) {
+        let place = names
+            .iter()
+            .position(|name| **name == *group.group_id.as_str());
+        let Some((scope, operations)) = place.and_then(|place| needed.get(place)) else {
+            continue;
+        };
+
+        let needs_read = operations.contains(&READ);
+        let operation = match ErrorCode(group.error_code) {
+            // Read would imply Describe.
+            ErrorCode::GROUP_AUTHORIZATION_FAILED if needs_read => READ,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED => DESCRIBE,
+            ErrorCode::NONE if needs_read && lacks(group.authorized_operations, READ) => READ,
+            _ => continue,
+        };
+        missing.add(Kind::Group, from_ref(*scope), &[operation]);
+    }
 }
 
-async fn lacks_on_cluster(connected: &Connected, needed: &Needed<'_>) -> bool {
-    let Some((_, operations)) = needed.first() else {
-        return false;
+async fn find_on_cluster(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
+    let Some((scope, operations)) = needed.first() else {
+        return;
     };
 
     // Brokers show the operations only to a principal with Describe, which Alter implies.
     let needs_describe = operations.contains(&DESCRIBE) || operations.contains(&ALTER);
-    connected
-        .rights()
-        .await
-        .is_ok_and(|bits| (needs_describe || !lacks(bits, DESCRIBE)) && lacks_one(bits, operations))
+    if let Ok(bits) = connected.rights().await
+        && (needs_describe || !lacks(bits, DESCRIBE))
+    {
+        missing.add(Kind::Cluster, from_ref(*scope), &lacking(bits, operations));
+    }
 }

@@ -1,5 +1,5 @@
-//! A set of rights on one cluster, and the commands that grant it. Must not decide which rights are
-//! needed.
+//! A set of rights on one cluster, as commands, as Strimzi's ACLs and in words. Must not decide
+//! which rights are needed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
-use truemirror_kafka::cluster::tools::{PREFIXED, Tools};
+use truemirror_kafka::cluster::tools::{PREFIXED, Tools, in_prose};
 
 /// The order of operations in a command.
 const ORDER: [Operation; 9] = [
@@ -34,6 +34,18 @@ pub(in crate::check) enum Kind {
     Cluster,
 }
 
+impl Kind {
+    /// The name in a `KafkaUser`.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Group => "group",
+            Self::TransactionalId => "transactionalId",
+            Self::Cluster => "cluster",
+        }
+    }
+}
+
 /// The operations on each resource. Bit N stands for the operation with Kafka's code N.
 #[derive(Clone, Debug, Default)]
 pub(in crate::check) struct Rights(BTreeMap<(Kind, Scope), u32>);
@@ -49,8 +61,8 @@ impl Rights {
         }
     }
 
-    pub(super) fn add_on_cluster(&mut self, operations: &[Operation]) {
-        self.add(Kind::Cluster, &[Scope::All], operations);
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The resources of one type, with their operations.
@@ -71,16 +83,49 @@ impl Rights {
             .fold(0, |union, bits| union | bits)
     }
 
+    /// Leaves out a resource if wider scopes have all of its operations.
+    fn essential(&self) -> impl Iterator<Item = (&(Kind, Scope), &u32)> {
+        let all = self.0.iter();
+        all.filter(|((kind, scope), bits)| **bits & !self.inherited_bits(*kind, scope) != 0)
+    }
+
+    /// A text for each resource, such as `Read+Write on topic payments-*`.
+    pub(super) fn in_words(&self) -> Vec<String> {
+        let mut texts = Vec::new();
+        for ((kind, scope), bits) in self.essential() {
+            let resource = match (kind, scope) {
+                (Kind::Cluster, _) => "the cluster".to_owned(),
+                (_, Scope::All) => format!("each {}", kind.name()),
+                (_, Scope::Prefix(prefix)) => format!("{} {}*", kind.name(), in_prose(prefix)),
+                (_, Scope::Name(name)) => format!("{} {}", kind.name(), in_prose(name)),
+            };
+            texts.push(format!("{} on {resource}", names(*bits).join("+")));
+        }
+        texts
+    }
+
+    /// The part of a `KafkaUser` that grants these rights, as YAML.
+    pub(super) fn strimzi_spec(&self) -> String {
+        let mut yaml = "spec:\n  authorization:\n    type: simple\n    acls:".to_owned();
+        for ((kind, scope), bits) in self.essential() {
+            // JSON strings are valid in YAML.
+            let name = serde_json::Value::from(scope.name());
+            let fields = match (kind, scope) {
+                (Kind::Cluster, _) => String::new(),
+                (_, Scope::Prefix(_)) => format!(", name: {name}, patternType: prefix"),
+                (_, Scope::Name(_) | Scope::All) => format!(", name: {name}"),
+            };
+            yaml += &format!("\n      - resource: {{type: {}{fields}}}", kind.name());
+            yaml += &format!("\n        operations: [{}]", names(*bits).join(", "));
+        }
+        yaml
+    }
+
     /// One command for all resources with the same type, pattern type and operations, because
-    /// Kafka's tool takes seconds to start. Leaves out a resource if wider scopes have all of its
-    /// operations.
+    /// Kafka's tool takes seconds to start.
     pub(in crate::check) fn commands(&self, tools: &Tools) -> Vec<String> {
         let mut resources_by_command: BTreeMap<Command, Vec<&str>> = BTreeMap::new();
-        for ((kind, scope), bits) in &self.0 {
-            if bits & !self.inherited_bits(*kind, scope) == 0 {
-                continue;
-            }
-
+        for ((kind, scope), bits) in self.essential() {
             let command = Command {
                 kind: *kind,
                 operation_bits: Reverse(*bits),
@@ -101,11 +146,7 @@ impl Rights {
                 resources.extend(PREFIXED);
             }
             let Reverse(bits) = command.operation_bits;
-            let names: Vec<&str> = operations(bits)
-                .iter()
-                .map(|operation| operation.name)
-                .collect();
-            commands.push(tools.grant(&names, &resources));
+            commands.push(tools.grant(&names(bits), &resources));
         }
         commands
     }
@@ -122,4 +163,9 @@ struct Command {
 fn operations(bits: u32) -> Vec<Operation> {
     let is_set = |operation: &Operation| (bits >> operation.code) & 1 == 1;
     ORDER.into_iter().filter(is_set).collect()
+}
+
+fn names(bits: u32) -> Vec<&'static str> {
+    let operations = operations(bits).into_iter();
+    operations.map(|operation| operation.name).collect()
 }
