@@ -3,6 +3,45 @@
 groups:
   - name: truemirror
     rules:
+      # A target is truemirror if the name of its job says so, or if it has had truemirror's metrics within a day.
+      - alert: TruemirrorProcessDown
+        expr: up == 0 and on (job, instance) (up{job=~".*truemirror.*"} or max_over_time(truemirror_build_info[1d]))
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The process at {{ $labels.instance }} does not answer Prometheus"
+          description: >-
+            The process is dead or cannot be reached. Unless other processes have taken its work, nothing is copied. Read its log
+            ("journalctl -u truemirror", or "kubectl logs --previous") and start it. Exit code 78 means a fault in the configuration.
+
+      # A deleted pod leaves no target that could be down.
+      - alert: TruemirrorNoProcess
+        expr: absent(truemirror_build_info)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no metrics of any truemirror"
+          description: >-
+            Either nothing is copied, or no alert can report a fault of the copy. Start the processes. If they run, look at the targets
+            of Prometheus, at http.bind and at the network policy.
+
+      # For a Prometheus with several deployments, each with its own job or namespace. A mirror that a living deployment drops does not count.
+      - alert: TruemirrorMirrorGone
+        expr: >-
+          max by (job, namespace, mirror) (max_over_time(truemirror_partitions[1d]))
+          unless on (job, namespace) truemirror_build_info
+          and on () truemirror_build_info
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "All processes of mirror {{ $labels.mirror }} are gone"
+          description: >-
+            Nothing copies the topics of this mirror. Start its processes. If you have removed them on purpose, silence this alert. It
+            ends a day after their last metrics, also if they are still gone.
+
       - alert: TruemirrorPartitionFailed
         expr: truemirror_partitions{state="FAILED"} > 0
         for: 1m

@@ -63,6 +63,9 @@ fn exposed(metrics: &Metrics) -> String {
     metrics.text().unwrap()
 }
 
+const DOWN: &str = "TruemirrorProcessDown";
+const NO_PROCESS: &str = "TruemirrorNoProcess";
+const GONE: &str = "TruemirrorMirrorGone";
 const UNWRITABLE: &str = "TruemirrorStateNotWritable";
 
 /// Only the daemon can set the gauge of [`UNWRITABLE`], so the text gets this fault.
@@ -312,7 +315,8 @@ fn promtool(arguments: &[&str]) {
 #[test]
 fn every_alert_fires_on_its_fault_and_no_other_does() {
     let rules = rules();
-    let told: BTreeSet<_> = faults().iter().map(|(alert, _, _)| *alert).collect();
+    let mut told: BTreeSet<_> = faults().iter().map(|(alert, _, _)| *alert).collect();
+    told.extend([DOWN, NO_PROCESS, GONE]);
     let written: BTreeSet<_> = rules.iter().map(|rule| rule.alert.as_str()).collect();
     assert_eq!(told, written);
     assert_eq!(written.len(), rules.len(), "an alert is there twice");
@@ -363,6 +367,101 @@ fn every_alert_fires_on_its_fault_and_no_other_does() {
         "input_series": series(&failed_over, &failed_over, false),
         "promql_expr_test": [firing(FAULT, "", &[])],
     }));
+    evaluate(&tests);
+}
+
+#[test]
+fn a_dead_process_raises_an_alert_and_a_replaced_one_does_not() {
+    const LIVES: &str = "1x200";
+    const ENDS: &str = "1x29 stale";
+    const FAILS: &str = "1x29 0x170";
+    const BEGINS: &str = "_x31 1x170";
+    let process = |instance: &str, mirror: &str, [up, build, partitions]: [&str; 3]| {
+        let target = format!(r#"job="{mirror}", instance="{instance}""#);
+        let of_mirror = format!(r#"truemirror_partitions{{{target}, mirror="{mirror}"}}"#);
+        vec![
+            json!({"series": format!("up{{{target}}}"), "values": up}),
+            json!({"series": format!("truemirror_build_info{{{target}}}"), "values": build}),
+            json!({"series": of_mirror, "values": partitions}),
+        ]
+    };
+    let dead = || process("a", "m", [FAILS, ENDS, ENDS]);
+    let deleted = || process("a", "m", [ENDS; 3]);
+    let living = |mirror| process("b", mirror, [LIVES; 3]);
+    let silent = |job| vec![json!({"series": format!(r#"up{{job="{job}"}}"#), "values": FAILS})];
+
+    let cases = [
+        ("dead", vec![dead()], vec![DOWN, NO_PROCESS]),
+        ("deleted", vec![deleted()], vec![NO_PROCESS]),
+        ("one of two", vec![dead(), living("m")], vec![DOWN]),
+        ("one deployment", vec![deleted(), living("n")], vec![GONE]),
+        (
+            "never seen",
+            vec![silent("truemirror"), living("m")],
+            vec![DOWN],
+        ),
+        ("other program", vec![silent("node"), living("m")], vec![]),
+        (
+            "replaced",
+            vec![deleted(), process("b", "m", [BEGINS; 3])],
+            vec![],
+        ),
+        (
+            "mirror removed",
+            vec![process("a", "m", [LIVES, LIVES, ENDS])],
+            vec![],
+        ),
+    ];
+    evaluate(&cases.map(|(name, processes, alerts)| {
+        let alerts = Vec::from_iter(
+            alerts
+                .iter()
+                .map(|name| format!("{{alertname=\"{name}\"}}")),
+        );
+        json!({
+            "name": name,
+            "interval": "1m",
+            "input_series": processes.concat(),
+            "promql_expr_test": [
+                firing(FAULT + 1, "", &[]),
+                firing(FAULT + 3, "", &alerts),
+                firing(FAULT + 90, "", &alerts),
+            ],
+        })
+    }));
+}
+
+#[test]
+fn the_board_counts_no_partition_as_mirroring_while_a_cluster_is_silent() {
+    let board: Value =
+        serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
+    let mut panels = board["panels"].as_array().unwrap().iter();
+    let panel = panels.find(|panel| panel["title"] == "Partitions that mirror");
+    let query = &panel.unwrap()["targets"][0]["expr"];
+
+    let cases = [(1.0, 1.0, 1), (61.0, 1.0, 0), (1.0, 61.0, 0)];
+    evaluate(
+        &cases.map(|(source_silence, destination_silence, mirroring)| {
+            let metrics = healthy();
+            let source = &metrics.source_last_contact_seconds;
+            source.with_label_values(&["m"]).set(source_silence);
+            metrics
+                .destination_last_contact_seconds
+                .set(destination_silence);
+            let scrape = exposed(&metrics);
+            json!({
+                "interval": "1m",
+                "input_series": series(&scrape, &scrape, false),
+                "promql_expr_test": [
+                    {"expr": query, "exp_samples": [{"labels": "{}", "value": mirroring}]},
+                ],
+            })
+        }),
+    );
+}
+
+/// Runs unit tests of `promtool` with the shipped rules.
+fn evaluate(tests: &[Value]) {
     let file = tempfile::Builder::new().suffix(".yml").tempfile().unwrap();
     let content = json!({"rule_files": [path()], "evaluation_interval": "1m", "tests": tests});
     // JSON is YAML.
