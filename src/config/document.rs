@@ -6,6 +6,7 @@
 //! default.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -72,12 +73,28 @@ impl ConfigErrors {
     }
 }
 
+/// The values that a key takes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyType {
+    Table,
+    Text,
+    /// A list of texts, or one text.
+    Texts,
+    Flag,
+    Integer,
+    Duration,
+    Size,
+    /// Each choice as it is written in the file, a text with its quotes.
+    Choice(Vec<String>),
+}
+
 /// The text of a file and its faults so far.
 #[derive(Debug)]
 pub(super) struct Document<'t> {
     file: &'t str,
     text: &'t str,
     faults: RefCell<Vec<(usize, ConfigError)>>,
+    key_types: RefCell<BTreeMap<String, KeyType>>,
 }
 
 impl<'t> Document<'t> {
@@ -90,6 +107,7 @@ impl<'t> Document<'t> {
             file,
             text,
             faults: RefCell::new(Vec::new()),
+            key_types: RefCell::default(),
         };
 
         match DeTable::parse(text) {
@@ -133,6 +151,11 @@ impl<'t> Document<'t> {
         let mut faults = self.faults.into_inner();
         faults.sort_by_key(|(at, _)| *at);
         faults.into_iter().map(|(_, error)| error).collect()
+    }
+
+    /// The keys that were asked for, whether or not the file has them.
+    pub(super) fn into_key_types(self) -> BTreeMap<String, KeyType> {
+        self.key_types.into_inner()
     }
 
     fn place(&self, at: usize) -> (usize, usize) {
@@ -191,7 +214,7 @@ pub(super) struct Section<'d> {
 impl<'d> Section<'d> {
     /// The sub-table `key`. A missing table returns the default for every key.
     pub(super) fn section(&self, key: &'static str) -> Self {
-        let Some(value) = self.value(key) else {
+        let Some(value) = self.value(key, KeyType::Table) else {
             return self.child(key, self.at, None);
         };
         let section = self.child(key, value.span().start, value.get_ref().as_table());
@@ -224,7 +247,7 @@ impl<'d> Section<'d> {
 
     /// The tables of the list `[[key]]`.
     pub(super) fn sections(&self, key: &'static str) -> Vec<Self> {
-        let Some(value) = self.value(key) else {
+        let Some(value) = self.value(key, KeyType::Table) else {
             return Vec::new();
         };
         let allowed = format!("a list of tables, each under its own [[{key}]]");
@@ -289,7 +312,7 @@ impl<'d> Section<'d> {
 
     /// The value of `key`, if it is one text.
     fn one_text(&self, key: &'static str) -> Option<Text> {
-        let value = self.value(key)?;
+        let value = self.value(key, KeyType::Texts)?;
         Some(Text {
             text: value.get_ref().as_str()?.to_owned(),
             at: value.span().start,
@@ -321,7 +344,7 @@ impl<'d> Section<'d> {
 
     /// The text of `key`, if the key exists.
     pub(super) fn optional_text(&self, key: &'static str) -> Option<Text> {
-        let value = self.value(key)?;
+        let value = self.value(key, KeyType::Text)?;
         match value.get_ref().as_str() {
             Some("") => self.refuse(key, value, "a text that is not empty"),
             Some(text) => {
@@ -347,7 +370,7 @@ impl<'d> Section<'d> {
             return list.parts(split_list(&list.text));
         }
 
-        let Some(value) = self.value(key) else {
+        let Some(value) = self.value(key, KeyType::Texts) else {
             return default
                 .iter()
                 .map(|text| Text {
@@ -389,7 +412,7 @@ impl<'d> Section<'d> {
 
     /// True or false, or `default`.
     pub(super) fn flag(&self, key: &'static str, default: bool) -> bool {
-        self.parsed(key, "true or false", DeValue::as_bool)
+        self.parsed(key, KeyType::Flag, "true or false", DeValue::as_bool)
             .unwrap_or(default)
     }
 
@@ -401,7 +424,9 @@ impl<'d> Section<'d> {
         range: RangeInclusive<T>,
         allowed: &str,
     ) -> T {
-        let number = self.parsed(key, allowed, |value| within(integer(value)?, range));
+        let number = self.parsed(key, KeyType::Integer, allowed, |value| {
+            within(integer(value)?, range)
+        });
         number.unwrap_or(default)
     }
 
@@ -410,7 +435,7 @@ impl<'d> Section<'d> {
     pub(super) fn duration(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str =
             "a duration in quotes from \"1ms\" to \"24days\", such as \"30s\" or \"500ms\"";
-        let duration = self.parsed(key, ALLOWED, |value| {
+        let duration = self.parsed(key, KeyType::Duration, ALLOWED, |value| {
             let duration = humantime::parse_duration(value.as_str()?).ok()?;
             within(duration, SHORTEST..=LONGEST)
         });
@@ -420,7 +445,7 @@ impl<'d> Section<'d> {
     /// The same, but zero is allowed.
     pub(super) fn duration_from_zero(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str = "a duration in quotes from \"0s\" to \"24days\", such as \"10s\"";
-        let duration = self.parsed(key, ALLOWED, |value| {
+        let duration = self.parsed(key, KeyType::Duration, ALLOWED, |value| {
             let duration = humantime::parse_duration(value.as_str()?).ok()?;
             within(duration, Duration::ZERO..=LONGEST)
         });
@@ -431,7 +456,7 @@ impl<'d> Section<'d> {
     /// with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {
         const ALLOWED: &str = "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"";
-        let bytes = self.parsed(key, ALLOWED, |value| {
+        let bytes = self.parsed(key, KeyType::Size, ALLOWED, |value| {
             within(size_bytes(value)?, 1..=i32::MAX)
         });
         bytes.unwrap_or(default)
@@ -441,7 +466,7 @@ impl<'d> Section<'d> {
     pub(super) fn memory(&self, key: &'static str, default: usize) -> usize {
         const ALLOWED: &str = "a size in quotes from \"1B\" to \"1PiB\", such as \"48MiB\"";
         // More than 1 PiB is a typing error, or an overflow in the parser.
-        let bytes = self.parsed(key, ALLOWED, |value| {
+        let bytes = self.parsed(key, KeyType::Size, ALLOWED, |value| {
             within(size_bytes(value)?, 1..=1 << 50)
         });
         bytes.unwrap_or(default)
@@ -455,8 +480,9 @@ impl<'d> Section<'d> {
         choices: &[(&str, T)],
     ) -> T {
         let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+        let key_type = KeyType::Choice(names.iter().map(ToString::to_string).collect());
 
-        let chosen = self.parsed(key, &names.join(" or "), |value| {
+        let chosen = self.parsed(key, key_type, &names.join(" or "), |value| {
             let written = as_choice_name(value)?;
             choices.iter().find(|(name, _)| *name == written)
         });
@@ -467,10 +493,11 @@ impl<'d> Section<'d> {
     fn parsed<T>(
         &self,
         key: &'static str,
+        key_type: KeyType,
         allowed: &str,
         parse: impl FnOnce(&DeValue<'d>) -> Option<T>,
     ) -> Option<T> {
-        let value = self.value(key)?;
+        let value = self.value(key, key_type)?;
         let parsed = parse(value.get_ref());
         if parsed.is_none() {
             self.refuse(key, value, allowed);
@@ -543,7 +570,10 @@ impl<'d> Section<'d> {
             .map(|(_, value)| value)
     }
 
-    fn value(&self, key: &'static str) -> Option<&'d Spanned<DeValue<'d>>> {
+    fn value(&self, key: &'static str, key_type: KeyType) -> Option<&'d Spanned<DeValue<'d>>> {
+        let mut key_types = self.document.key_types.borrow_mut();
+        key_types.insert(self.key(key), key_type);
+
         let mut known = self.known.borrow_mut();
         if !known.contains(&key) {
             known.push(key);

@@ -33,8 +33,9 @@ mirrors: {}
   #   topics:
   #     include: [orders, payments-.*]
 
-# For a pair: the name of the cluster beside this release. Both sites use the same other values, with a name in destination and in the
-# source. config.site.NAME has the keys that differ.
+# For a pair: the name of the cluster beside this release. Both sites have the same destination, mirrors and config, with a name in
+# destination and in the source; config.site.NAME has the keys that differ. secrets, besideBrokers and strimzi.cluster are those of each
+# site: docs/guide/kubernetes.md#a-pair.
 site: ""
 
 # All other tables. A change here or in destination restarts the pods.
@@ -79,7 +80,9 @@ strimzi:
   authentication: tls
   # The topics of the rights, each as NAME or PREFIX.*. Default: topics.include of all mirrors.
   topics: []
-  # More entries for authorization.acls, for example for drills and truncation: docs/reference/permissions.md.
+  # Further work, as in `truemirror check --for`: drill, failback, switch, replay. With site the user has the rights of all four.
+  for: []
+  # More entries for authorization.acls.
   extraAcls: []
 
 networkPolicy:
@@ -98,6 +101,18 @@ serviceMonitor:
   # Fields of the endpoint, for example scheme, tlsConfig and authorization.
   endpoint:
     interval: 15s
+
+# The alerts of docs/runbook/alerts.md for this release. Needs the Prometheus operator.
+prometheusRule:
+  enabled: false
+  labels: {}
+  # The label matchers of the pods' metrics. Default: job="RELEASE", namespace="NAMESPACE", as the ServiceMonitor sets them.
+  selector: ""
+  # The names of alerts to leave out.
+  disabled: []
+
+# Before an upgrade, a Job runs `truemirror check --offline` with the new values. If it fails, the pods stay as they are.
+checkBeforeUpgrade: true
 
 # For a cloud identity of the pods.
 serviceAccount:

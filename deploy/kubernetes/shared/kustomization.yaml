@@ -4,5 +4,3 @@ resources:
   - service.yaml
   - disruption.yaml
   - network.yaml
-  # Without the Prometheus operator, remove this line.
-  - monitor.yaml

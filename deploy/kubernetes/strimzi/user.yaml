@@ -1,5 +1,5 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror at the destination, with the rights that its mirrors need: docs/reference/permissions.md. From Kafka 3.8 on.
+# The user of truemirror, with the rights that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
@@ -12,13 +12,13 @@ spec:
   authorization:
     type: simple
     acls:
-      - resource: {type: topic, name: "orders"}
-        operations: [Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs]
-      - resource: {type: topic, name: "payments-", patternType: prefix}
-        operations: [Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs]
-      - resource: {type: topic, name: "__mirror_state"}
-        operations: [Create, Write, Read, Describe, DescribeConfigs]
-      - resource: {type: group, name: "*"}
-        operations: [Read, DescribeConfigs, AlterConfigs]
       - resource: {type: cluster}
         operations: [Alter, DescribeConfigs]
+      - resource: {type: group, name: "*"}
+        operations: [AlterConfigs, DescribeConfigs, Read]
+      - resource: {type: topic, name: "__mirror_state"}
+        operations: [Create, Describe, DescribeConfigs, Read, Write]
+      - resource: {type: topic, name: "orders"}
+        operations: [Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write]
+      - resource: {type: topic, name: "payments-", patternType: prefix}
+        operations: [Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write]

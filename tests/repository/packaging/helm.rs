@@ -1,19 +1,20 @@
 //! The Helm chart: that Helm accepts it, that its values reach the program, and that the kustomize
 //! directories are its output. Must not need a cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
-use truemirror_config::OnUnselected;
+use truemirror_config::{Config, OnUnselected};
 
-use super::kubernetes::{configuration, kustomized, of_kind, rendered, root};
+use super::kubernetes::{configuration, files, is_mounted, kustomized, of_kind, rendered, root};
 
 const CHART: &str = "deploy/helm/truemirror";
 const ONE: &str = "deploy/helm/examples/one.yaml";
 const STRIMZI: &str = "deploy/helm/examples/strimzi.yaml";
+const PAIR: &str = "deploy/helm/examples/pair.yaml";
 const MANY_VALUES: &str = "tests/deploy/values.yaml";
 
 /// Runs a script of the repository. Helm gets no cluster of the user.
@@ -76,7 +77,7 @@ fn the_files_of_the_kustomize_directories_are_rendered_from_the_chart() {
     let output = directory.path().to_str().unwrap();
     printed(script("deploy/kubernetes/render", &[output]));
     let kept = root().join("deploy/kubernetes");
-    assert_eq!(compare(directory.path(), &kept), 13);
+    assert_eq!(compare(directory.path(), &kept), 14);
 }
 
 /// Removes the fields that only one of Helm and kustomize sets.
@@ -108,10 +109,7 @@ fn comparable(mut resources: Vec<Value>) -> BTreeMap<String, Value> {
 
 #[test]
 fn kustomize_and_helm_give_the_same_resources() {
-    let options = [
-        "--set",
-        "serviceMonitor.enabled=true,podManagementPolicy=OrderedReady",
-    ];
+    let options = ["--set", "podManagementPolicy=OrderedReady"];
     for (set, values) in [("one", ONE), ("strimzi", STRIMZI)] {
         let release = release(values, &options);
         assert!(of_kind(&release, "KafkaTopic").is_empty());
@@ -167,21 +165,15 @@ fn values_reach_the_program_and_the_pods() {
     let acls = acls.as_array().unwrap();
     let resources: Value = acls.iter().map(|acl| acl["resource"].clone()).collect();
     let wanted = json!([
-        {"type": "topic", "name": "*"},
-        {"type": "topic", "name": "a.", "patternType": "prefix"},
-        {"type": "topic", "name": "orders.v1"},
-        {"type": "topic", "name": "orders.v1.diverged.", "patternType": "prefix"},
-        {"type": "topic", "name": "x"},
-        {"type": "topic", "name": "x.diverged.", "patternType": "prefix"},
-        {"type": "topic", "name": "state"},
-        {"type": "group", "name": "*"},
-        {"type": "transactionalId", "name": "*"},
         {"type": "cluster"},
+        {"type": "group", "name": "*"},
+        {"type": "topic", "name": "*"},
+        {"type": "transactionalId", "name": "*"},
         {"type": "cluster"},
     ]);
     assert_eq!(resources, wanted);
     let with_quotas = json!(["Alter", "AlterConfigs", "DescribeConfigs"]);
-    assert_eq!(acls[9]["operations"], with_quotas);
+    assert_eq!(acls[0]["operations"], with_quotas);
 }
 
 #[test]
@@ -226,6 +218,13 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
             "mirrors.eu-to-us.topics.include is missing",
         ),
         ("replica=2", "replica"),
+        ("config.limits.memroy=128MiB", "memroy"),
+        ("config.limits.memory=128MiBs", "memory"),
+        ("config.group.session_timeout=10", "session_timeout"),
+        ("destination.security.protocol=TLS", "protocol"),
+        ("mirrors.eu-to-us.topics.exlude={tmp}", "exlude"),
+        ("site=eu,config.site.eu.mirror.policy.rescu=true", "rescu"),
+        ("prometheusRule.enabled=true", "would find no metrics"),
         ("config.mirror.name=a", "config.mirror is not allowed"),
         ("secrets.configuration=a", "choose another name"),
         (
@@ -275,5 +274,177 @@ fn a_site_that_takes_over_gets_the_address_of_its_pod() {
             String::from_utf8_lossy(&output.stderr).contains(words),
             "{output:?}"
         );
+    }
+}
+
+/// The resources of a release, without the slow check against the schemas of the API.
+fn resources(values: &str, options: &[&str]) -> Vec<Value> {
+    serde_saphyr::from_multiple(&printed(template(values, options))).unwrap()
+}
+
+fn file_of(all: &[Value]) -> &str {
+    let data = &of_kind(all, "ConfigMap")[0]["data"];
+    data["truemirror.toml"].as_str().unwrap()
+}
+
+/// Runs the program with the file of a release.
+fn run_with_file(all: &[Value], arguments: &[&str]) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, file_of(all)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    command.args(arguments).arg("--config").arg(file.path());
+    command
+        .env("TRUEMIRROR_HOST", "127.0.0.1")
+        .output()
+        .unwrap()
+}
+
+fn rights_of(user: &Value) -> BTreeSet<String> {
+    let mut rights = BTreeSet::new();
+    for acl in user["spec"]["authorization"]["acls"].as_array().unwrap() {
+        let operations = acl["operations"].as_array().unwrap().iter();
+        rights.extend(operations.map(|operation| format!("{operation} {}", acl["resource"])));
+    }
+    rights
+}
+
+/// Compares the `KafkaUser` for a side or a site with the output of `check --grants`. In `values`,
+/// `mirror.` stands for the mirror of the example.
+fn assert_same_rights(values: &str, work: &str, side: &str) {
+    // These sockets keep their ports, and refuse connections.
+    let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
+    let [source, destination] = sockets.each_ref().map(|socket| {
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket.local_addr().unwrap()
+    });
+    let mut settings = format!(
+        "{values},strimzi.cluster=k,networkPolicy.enabled=false,destination.name=us,\
+         destination.bootstrap_servers={{{destination}}},mirror.source.name=eu,\
+         mirror.source.bootstrap_servers={{{source}}}"
+    );
+    let mut arguments = vec!["check", "--grants", "--strimzi", "--side", side];
+
+    if ["source", "destination"].contains(&side) {
+        settings += &format!(",strimzi.side={side}");
+    } else {
+        settings += &format!(",site={side}");
+        arguments.extend(["--site", side]);
+    }
+    if !work.is_empty() {
+        settings += &format!(",strimzi.for={{{work}}}");
+        arguments.extend(["--for", work]);
+    }
+
+    let settings = settings.replace("mirror.", "mirrors.eu-to-us.");
+    let all = resources(ONE, &["--set", &settings]);
+    let wanted = serde_saphyr::from_str(&printed(run_with_file(&all, &arguments))).unwrap();
+    assert_eq!(
+        rights_of(of_kind(&all, "KafkaUser")[0]),
+        rights_of(&wanted),
+        "{settings}"
+    );
+}
+
+#[test]
+fn the_user_has_the_rights_that_check_prints() {
+    let groups = "mirror.groups.include={billing,shop-.*}";
+    let takeover = "destination.takeover.controllers=c:9093,destination.takeover.broker_id=900,\
+                    destination.takeover.bind=0.0.0.0:9096";
+    let truncation = format!("{takeover},mirror.policy.on_divergence=truncate");
+
+    for (values, work) in [
+        ("replicas=1", ""),
+        ("mirror.topics.prefix=eu.,mirror.quotas.sync=true", ""),
+        (groups, "drill"),
+        (
+            "mirror.groups.sync=false,config.group.id=own",
+            "drill,switch",
+        ),
+        (truncation.as_str(), ""),
+        ("config.state.topic=state", "replay"),
+        ("mirror.pair=back,mirror.policy.rescue=false", "failback"),
+    ] {
+        assert_same_rights(values, work, "source");
+        assert_same_rights(values, work, "destination");
+    }
+    let own_keys = "config.site.eu.state.topic=state";
+    assert_same_rights(own_keys, "", "eu");
+    for values in [groups, takeover] {
+        assert_same_rights(values, "", "eu");
+        assert_same_rights(values, "", "us");
+    }
+}
+
+#[test]
+fn each_site_of_the_pair_has_its_direction_and_its_files() {
+    for (site, mirror) in [("us", "eu-to-us"), ("eu", "us-to-eu")] {
+        let own_values = format!("deploy/helm/examples/pair-{site}.yaml");
+        let all = resources(PAIR, &["--values", &own_values]);
+        let config = Config::parse("f", file_of(&all), Some(site)).unwrap();
+        assert_eq!(config.mirrors[0].name, mirror);
+
+        let pod = &of_kind(&all, "StatefulSet")[0]["spec"]["template"]["spec"];
+        assert_eq!(pod["containers"][0]["env"][0]["value"], site);
+        for security in [
+            &config.destination.security,
+            &config.mirrors[0].source.security,
+        ] {
+            assert!(files(security).iter().all(|file| is_mounted(file, pod)));
+        }
+    }
+}
+
+#[test]
+fn the_check_before_an_upgrade_has_the_image_and_the_files_of_the_pods() {
+    let all = release(MANY_VALUES, &["--is-upgrade"]);
+    let [check, process] =
+        ["Job", "StatefulSet"].map(|kind| &of_kind(&all, kind)[0]["spec"]["template"]["spec"]);
+    for field in ["image", "volumeMounts", "securityContext"] {
+        assert_eq!(
+            check["containers"][0][field],
+            process["containers"][0][field]
+        );
+    }
+    assert_eq!(check["volumes"][0], process["volumes"][0]);
+    assert_eq!(check["volumes"][1]["configMap"]["name"], "truemirror-check");
+}
+
+#[test]
+fn the_check_before_an_upgrade_finds_what_the_schema_cannot() {
+    for (change, exit_code) in [("replicas=1", 0), ("config.limits.memory=1KiB", 78)] {
+        let options = [
+            "--is-upgrade",
+            "--show-only=templates/check.yaml",
+            "--set",
+            change,
+        ];
+        let hooks = resources(ONE, &options);
+        let container = &of_kind(&hooks, "Job")[0]["spec"]["template"]["spec"]["containers"][0];
+        let arguments = container["args"].as_array().unwrap().iter();
+        let arguments = Vec::from_iter(arguments.filter_map(Value::as_str));
+
+        let output = run_with_file(&hooks, &arguments);
+        assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
+    }
+}
+
+#[test]
+fn each_alert_sees_only_its_release() {
+    let settings = "serviceMonitor.enabled=true,prometheusRule.enabled=true,\
+                    prometheusRule.disabled={TruemirrorLag}";
+    let all = resources(ONE, &["--set", settings]);
+    let group = &of_kind(&all, "PrometheusRule")[0]["spec"]["groups"][0];
+    let rules = group["rules"].as_array().unwrap();
+    let shipped = fs::read_to_string(root().join("deploy/prometheus/alerts.yml")).unwrap();
+    assert_eq!(rules.len(), shipped.matches("- alert:").count() - 1);
+
+    let metric = regex::Regex::new(r"\b(up|truemirror_\w+)\b").unwrap();
+    for rule in rules {
+        for rest in metric.split(rule["expr"].as_str().unwrap()).skip(1) {
+            assert!(
+                rest.starts_with(r#"{job="truemirror", namespace="kafka""#),
+                "{rule}"
+            );
+        }
     }
 }

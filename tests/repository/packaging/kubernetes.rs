@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use truemirror_cli::CommandLine;
 use truemirror_config::{Config, Security};
 
-const SETS: [&str; 3] = ["one", "strimzi", "strimzi/source"];
+const SETS: [&str; 4] = ["monitoring", "one", "strimzi", "strimzi/source"];
 
 pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -71,7 +71,7 @@ pub(super) fn configuration(all: &[Value]) -> Config {
 }
 
 /// The files that a security table names.
-fn files(security: &Security) -> Vec<PathBuf> {
+pub(super) fn files(security: &Security) -> Vec<PathBuf> {
     let tls = security.tls.iter();
     tls.flat_map(|tls| {
         let identity = tls.identity.iter();
@@ -123,7 +123,7 @@ fn each_process_starts_with_the_files_and_ports_that_it_is_given() {
 
 /// True if a mounted volume of the pod has the file. A Secret without a list of keys has those that
 /// Strimzi and the instructions give it.
-fn is_mounted(file: &Path, pod: &Value) -> bool {
+pub(super) fn is_mounted(file: &Path, pod: &Value) -> bool {
     let name = file.file_name().unwrap().to_str().unwrap();
     let mounts = pod["containers"][0]["volumeMounts"].as_array().unwrap();
     let mut mounts = mounts.iter();

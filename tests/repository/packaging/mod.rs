@@ -2,7 +2,9 @@
 
 mod compose;
 mod dockerfile;
+mod generated;
 mod helm;
 mod kubernetes;
 mod packages;
+mod release;
 mod systemd;

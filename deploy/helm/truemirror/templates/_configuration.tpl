@@ -59,6 +59,14 @@ Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refu
 {{- end }}
 {{- end }}
 
+{{/* The data of a ConfigMap with the file. */}}
+{{- define "truemirror.data" }}
+  truemirror.toml: |
+    {{- range print (include "truemirror.processTables" .) (include "truemirror.mirrorTables" .) | trim | splitList "\n" }}
+{{ if . }}    {{ . }}{{ end }}
+    {{- end }}
+{{- end }}
+
 {{/* The port of config.listener or config.http. */}}
 {{- define "truemirror.port" }}
 {{- .bind | splitList ":" | last }}

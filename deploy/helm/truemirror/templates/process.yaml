@@ -17,13 +17,7 @@
 {{- end }}
 {{- $labels := include "truemirror.labels" $ }}
 {{- $affinity := deepCopy ($values.affinity | default dict) }}
-{{- $env := $values.env | default list }}
-{{- with $values.site }}
-{{- $env = prepend $env (dict "name" "TRUEMIRROR_SITE" "value" .) }}
-{{- end }}
-{{- if include "truemirror.takeoverPort" $ }}
-{{- $env = prepend $env (dict "name" "TRUEMIRROR_HOST" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP"))) }}
-{{- end }}
+{{- $env := include "truemirror.env" $ | fromJsonArray }}
 {{- if $id }}
 {{- $labels = printf "%s\ntruemirror/broker: %q" $labels $id }}
 {{- $env = prepend $env (dict "name" "TRUEMIRROR_BROKER_ID" "value" $id) }}
@@ -81,11 +75,7 @@ spec:
       {{- end }}
       containers:
         - name: truemirror
-          {{- $repository := required "image.repository is missing: build the Dockerfile, push the image and name it" $values.image.repository }}
-          image: {{ printf "%s:%s" $repository ($values.image.tag | default $.Chart.AppVersion) | quote }}
-          {{- with $values.image.pullPolicy }}
-          imagePullPolicy: {{ . }}
-          {{- end }}
+          {{- include "truemirror.image" $ | trim | nindent 10 }}
           args: [run]
           {{- with $env }}
           env:
@@ -96,13 +86,7 @@ spec:
               containerPort: {{ include "truemirror.port" $values.config.listener }}
             - name: http
               containerPort: {{ include "truemirror.port" $values.config.http }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          resources:
-            {{- toYaml $values.resources | nindent 12 }}
+          {{- include "truemirror.containerLimits" $ | trim | nindent 10 }}
           {{- $request := "port: http" }}
           {{- if $values.config.http.tls }}
           {{- $request = "port: http\nscheme: HTTPS" }}
@@ -125,40 +109,10 @@ spec:
               {{- $request | nindent 14 }}
             timeoutSeconds: 5
           volumeMounts:
-            {{- range $directory, $_ := $values.secrets }}
-            {{- if eq $directory "configuration" }}
-            {{- fail "secrets.configuration has the name of the volume of truemirror.toml: choose another name" }}
-            {{- end }}
-            - name: {{ $directory }}
-              mountPath: /etc/truemirror-{{ $directory }}
-              readOnly: true
-            {{- end }}
-            # Not a file of its own (subPath): truemirror would never see a change.
-            - name: configuration
-              mountPath: /etc/truemirror
-              readOnly: true
+            {{- include "truemirror.mounts" $ | trim | nindent 12 }}
       volumes:
-        {{- range $directory, $secrets := $values.secrets }}
-        - name: {{ $directory }}
-          {{- if kindIs "string" $secrets }}
-          secret:
-            secretName: {{ $secrets | quote }}
-            defaultMode: 0440
-          {{- else }}
-          projected:
-            defaultMode: 0440
-            sources:
-              {{- range $secrets }}
-              - secret:
-                  name: {{ .name | quote }}
-                  {{- with .keys }}
-                  items:
-                    {{- range . }}
-                    - {key: {{ quote . }}, path: {{ quote . }}}
-                    {{- end }}
-                  {{- end }}
-              {{- end }}
-          {{- end }}
+        {{- with include "truemirror.secretVolumes" $ }}
+        {{- trim . | nindent 8 }}
         {{- end }}
         - name: configuration
           configMap:

@@ -1,5 +1,5 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror at the source, with the rights that its mirrors need: docs/reference/permissions.md.
+# The user of truemirror, with the rights that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
@@ -12,13 +12,13 @@ spec:
   authorization:
     type: simple
     acls:
-      - resource: {type: topic, name: "orders"}
-        operations: [Read, Describe, DescribeConfigs]
-      - resource: {type: topic, name: "payments-", patternType: prefix}
-        operations: [Read, Describe, DescribeConfigs]
-      - resource: {type: topic, name: "__mirror_state"}
-        operations: [Read, Describe]
-      - resource: {type: group, name: "*"}
-        operations: [Describe, DescribeConfigs]
       - resource: {type: cluster}
         operations: [Describe]
+      - resource: {type: group, name: "*"}
+        operations: [Describe, DescribeConfigs]
+      - resource: {type: topic, name: "__mirror_state"}
+        operations: [Describe, Read]
+      - resource: {type: topic, name: "orders"}
+        operations: [Describe, DescribeConfigs, Read]
+      - resource: {type: topic, name: "payments-", patternType: prefix}
+        operations: [Describe, DescribeConfigs, Read]

@@ -1,0 +1,29 @@
+# Written by tests/repository/packaging/generated.rs from src/preflight/check/grants/table.rs.
+- {when: Always, resource: Topics, source: [Read, Describe, DescribeConfigs], destination: [Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs]}
+- {when: Always, resource: StateTopic, source: [Read, Describe], destination: [Create, Write, Read, Describe, DescribeConfigs]}
+- {when: Always, resource: OwnGroup, source: [], destination: [Read]}
+- {when: Always, resource: Groups, source: [Describe], destination: [Read]}
+- {when: Always, resource: Cluster, source: [Describe], destination: [DescribeConfigs]}
+- {when: Markers, resource: Cluster, source: [], destination: [Alter]}
+- {when: OldMarkers, resource: Cluster, source: [], destination: [Describe, ClusterAction]}
+- {when: SourceGroupConfigs, resource: Groups, source: [DescribeConfigs], destination: []}
+- {when: GroupConfigs, resource: Groups, source: [], destination: [AlterConfigs, DescribeConfigs]}
+- {when: Acls, resource: Cluster, source: [], destination: [Alter]}
+- {when: Quotas, resource: Cluster, source: [DescribeConfigs], destination: [AlterConfigs]}
+- {when: CarriedCommits, resource: Originals, source: [], destination: [Read]}
+- {when: Pair, resource: Groups, source: [], destination: [Delete]}
+- {when: Repair, resource: AllGroups, source: [], destination: [Read]}
+- {when: Repair, resource: AllTransactionalIds, source: [], destination: [Describe]}
+- {when: Rescue, resource: RescueTopics, source: [], destination: [Create, Write, Read, Describe]}
+- {when: Recreation, resource: RescueTopics, source: [], destination: [Create]}
+- {when: Takeover, resource: Cluster, source: [], destination: [Describe, Alter, ClusterAction, DescribeConfigs]}
+- {when: Takeover, resource: AllTopics, source: [], destination: [Describe]}
+- {when: Switch, resource: Cluster, source: [Alter], destination: [Alter]}
+- {when: Switch, resource: AllTransactionalIds, source: [Describe], destination: []}
+- {when: Replay, resource: Topics, source: [Write], destination: []}
+- {when: Replay, resource: RescueTopics, source: [], destination: [Read, Describe]}
+- {when: Replay, resource: ReplayJournal, source: [Create, Write, Read, Describe], destination: [Create, Write, Read, Describe]}
+- {when: Replay, resource: ReplayIds, source: [Write], destination: [Write]}
+- {when: Drill, resource: DrillTopics, source: [Create, Write, Read, Delete, Describe, DescribeConfigs], destination: [Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs]}
+- {when: Drill, resource: DrillGroups, source: [], destination: [Read]}
+- {when: DrillCommits, resource: DrillGroups, source: [Read], destination: []}
