@@ -50,7 +50,7 @@ pub(super) struct Settings<'p> {
 }
 
 /// True for a key that concerns TLS or the login.
-pub(super) fn is_security_key(key: &str) -> bool {
+pub fn is_security_key(key: &str) -> bool {
     const STARTS: [&str; 6] = [
         "security.",
         "ssl.",

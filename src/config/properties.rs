@@ -25,6 +25,8 @@ pub struct Properties {
     entries: IndexMap<String, Zeroizing<String>>,
     /// The line of each key.
     lines: IndexMap<String, usize>,
+    /// The keys that got another value from a later line, each with its earlier line.
+    replaced: Vec<(String, usize)>,
 }
 
 /// Hides the keys too: a line that lost its backslash makes a key of a secret.
@@ -73,8 +75,9 @@ impl Properties {
         // the line continues.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
 
-        let mut entries = IndexMap::new();
+        let mut entries: IndexMap<String, Zeroizing<String>> = IndexMap::new();
         let mut lines_by_key = IndexMap::new();
+        let mut replaced = Vec::new();
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;
@@ -91,12 +94,18 @@ impl Properties {
             let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
                 return Err(PropertiesSyntaxError::Escape { line: number });
             };
-            lines_by_key.insert(key.clone(), number);
-            entries.insert(key, Zeroizing::new(value));
+            let value = Zeroizing::new(value);
+            if let Some(earlier_line) = lines_by_key.insert(key.clone(), number)
+                && entries.get(&key).map(|old| old.trim_ascii()) != Some(value.trim_ascii())
+            {
+                replaced.push((key.clone(), earlier_line));
+            }
+            entries.insert(key, value);
         }
         Ok(Self {
             entries,
             lines: lines_by_key,
+            replaced,
         })
     }
 
@@ -107,6 +116,11 @@ impl Properties {
 
     pub fn line_of(&self, key: &str) -> Option<usize> {
         self.lines.get(key).copied()
+    }
+
+    /// The key and the number of each line whose value a later line has changed.
+    pub fn replaced(&self) -> &[(String, usize)] {
+        &self.replaced
     }
 
     /// All keys, with their values as [`Self::get`] returns them.

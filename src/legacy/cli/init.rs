@@ -34,7 +34,7 @@ pub struct InitArgs {
 /// The arguments of `init` that [`InitArgs`] does not store.
 #[derive(Clone, Debug, Default)]
 pub struct InitFlags {
-    from: Option<PathBuf>,
+    from: Vec<PathBuf>,
     target: Option<String>,
     /// The protocols in front of the addresses.
     schemes: BySide<Vec<&'static str>>,

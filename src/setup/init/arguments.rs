@@ -14,10 +14,11 @@ use truemirror_terminal::selection::topic_list;
 pub struct InitArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, the JSON
-    /// of its connectors, or Strimzi's KafkaMirrorMaker2. Other arguments win over the file
+    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, its
+    /// connectors as JSON or properties, or Strimzi's KafkaMirrorMaker2; repeatable for connectors.
+    /// Other arguments win over the files
     #[arg(long, value_name = "FILE")]
-    pub from: Option<PathBuf>,
+    pub from: Vec<PathBuf>,
     /// With --from: the alias of the cluster to copy to, if the file copies to several
     #[arg(long, value_name = "ALIAS", requires = "from")]
     pub target: Option<String>,
@@ -53,6 +54,14 @@ pub struct InitArgs {
     /// With --from: give the copies the names that MirrorMaker 2 gives them, such as eu.orders
     #[arg(long, requires = "from", conflicts_with = "pair")]
     pub keep_prefix: bool,
+}
+
+impl InitArgs {
+    /// The files of `--from`, for a message.
+    pub(super) fn imported_files(&self) -> String {
+        let names = self.from.iter().map(|path| path.display().to_string());
+        names.collect::<Vec<_>>().join(" and ")
+    }
 }
 
 /// The brokers of one cluster, as they were typed.
@@ -139,7 +148,7 @@ mod tests {
         let found: Vec<String> = source.addresses.iter().map(Address::to_string).collect();
         assert_eq!(found, ["a:1", "b:2", "c:3", "d:4"]);
         assert_eq!(source.schemes, ["SSL"]);
-        assert_eq!(args.from, Some("f".into()));
+        assert_eq!(args.from, [PathBuf::from("f")]);
         for bad in ["", "a", "a:1,b", "http://a:1"] {
             assert!(Servers::parse(bad).is_err(), "{bad}");
         }

@@ -47,10 +47,11 @@ pub(super) fn choose_names(
             mirror.settings.prefix = mirror.prefix.take();
         }
     } else {
-        request.notes.push(format!(
-            "replication.policy.class: topics keep their names; the copy of orders is orders, not \
-             {prefix}orders. See --keep-prefix"
-        ));
+        let reason = format!(
+            "topics keep their names; the copy of orders is orders, not {prefix}orders. See \
+             --keep-prefix"
+        );
+        request.notes.warn("replication.policy.class", &reason);
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod fill;
 mod interview;
 mod missing;
 mod mm2;
+mod notes;
 mod old_copies;
 mod prompt;
 mod request;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use truemirror_config::{Config, ConfigErrors};
 use truemirror_domain::address::BadAddress;
 use truemirror_host::boxed;
+use truemirror_preflight::check::unreadable_for_service;
 use truemirror_terminal::output::counted;
 use truemirror_terminal::stdin::StdinError;
 
@@ -142,15 +144,7 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
 
     choose_names(&mut request, args, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
-    if let Some(from) = &args.from
-        && !request.notes.is_empty()
-    {
-        let from = from.display();
-        let notes = request.notes.join("\n  ");
-        print(&format!(
-            "not taken from {from}, or different:\n  {notes}\n"
-        ))?;
-    }
+    print(&request.notes.text(&args.imported_files()))?;
 
     let (sources, destination) = Box::pin(detect_clusters(&request, prompt, &mut files)).await?;
     let mut drafts = Vec::new();
@@ -163,10 +157,11 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     files.write_config(&text, exists).map_err(refused)?;
 
     report_mirrors(path, &config, &drafts).await?;
-    if let Some(from) = &args.from {
+    if let Some(from) = args.from.first() {
         let login_file = request.logins.as_ref().map_or(from, |(file, _)| file);
         report_import(login_file, &config, &drafts, &destination).await?;
     }
+    print(&unreadable_for_service(&config, path))?;
     print_next_steps(path, &drafts)?;
 
     let wants_check = match prompt {

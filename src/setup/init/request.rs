@@ -3,21 +3,19 @@
 
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{Properties, decode, read_limited, refuse_pipe, resolved};
-use truemirror_domain::side::Side;
+use truemirror_config::{Properties, resolved};
+use truemirror_domain::side::{BySide, Side};
 use truemirror_terminal::selection::Selection;
 
 use super::InitError;
 use super::arguments::{InitArgs, Servers};
 use super::cluster_input::{Given, flag};
-use super::mm2::converted::Converted;
-use super::mm2::documents::convert;
-use super::mm2::{self, Cluster, Import};
+use super::mm2::cluster::Cluster;
+use super::mm2::strimzi::Login;
+use super::mm2::{self, input};
+use super::notes::Notes;
 use super::security::Keys;
 use super::text::Settings;
-
-/// The most bytes that are read of a file of MirrorMaker 2.
-const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// All that is known before the first connection.
 #[derive(Debug)]
@@ -26,7 +24,7 @@ pub(super) struct Request {
     /// At least one.
     pub(super) mirrors: Vec<Requested>,
     /// Settings of MirrorMaker 2 without an equivalent.
-    pub(super) notes: Vec<String>,
+    pub(super) notes: Notes,
     /// The properties file that gets the logins of connectors, and its text.
     pub(super) logins: Option<(PathBuf, String)>,
 }
@@ -45,7 +43,7 @@ pub(super) struct Requested {
 
 pub(super) fn request(args: &InitArgs) -> Result<Request, InitError> {
     let topics = Selection::of(&args.topics).included();
-    match &args.from {
+    match args.from.first() {
         Some(path) => request_of_import(args, path, &topics),
         None => Ok(request_of_arguments(args, topics)),
     }
@@ -62,53 +60,59 @@ fn request_of_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
     Request {
         destination: given(Side::Destination, args),
         mirrors: vec![mirror],
-        notes: Vec::new(),
+        notes: Notes::default(),
         logins: None,
     }
 }
 
-/// `path` is the file of MirrorMaker 2, and `topics` are the patterns of `--topics`.
+/// `path` is the first file of MirrorMaker 2, and `topics` are the patterns of `--topics`.
 fn request_of_import(
     args: &InitArgs,
     path: &Path,
     topics: &[String],
 ) -> Result<Request, InitError> {
-    let refused = |reason: String| InitError::Import(format!("{}: {reason}", path.display()));
+    let files = args.imported_files();
+    let refused = |reason: String| InitError::Import(format!("{files}: {reason}"));
 
-    // JSON and YAML are converted to the text of a properties file. The configuration can only
-    // point at such a file for its logins, so the text gets a place beside it.
-    let converted = convert_file(path).map_err(refused)?;
-    let logins = converted.as_ref().map(|converted| {
-        let place = args.config.config.with_extension("logins.properties");
-        (place, converted.properties())
-    });
-    let properties = match &logins {
-        Some((_, text)) => {
-            Properties::parse(text.as_bytes()).map_err(|error| refused(error.to_string()))?
-        }
-        None => Properties::read(path).map_err(|error| InitError::Import(error.to_string()))?,
-    };
-
-    let import = import_properties(&properties, args.target.as_deref()).map_err(refused)?;
+    let mut notes = Notes::default();
+    let input = input::read(args, &mut notes).map_err(InitError::Import)?;
+    let import = mm2::import(&input.file, args, &mut notes).map_err(refused)?;
     if describes_one_source(args) && import.flows.len() > 1 {
         return Err(InitError::Usage(format!(
-            "{} copies from several clusters to {}, but --mirror, --source and --source-security \
-             are for one: remove them, and edit the written file",
-            path.display(),
+            "{files} copies from several clusters to {}, but --mirror, --source and \
+             --source-security are for one: remove them, and edit the written file",
             import.target.alias
         )));
     }
+
+    // The configuration can only point at a properties file for its logins, so the keys of
+    // connectors get such a file beside it.
     let has_logins =
-        import.target.has_protocol || import.flows.iter().any(|flow| flow.source.has_protocol);
+        import.target.has_protocol() || import.flows.iter().any(|flow| flow.source.has_protocol());
+    let place = args.config.config.with_extension("logins.properties");
+    let logins = input
+        .converted
+        .filter(|_| has_logins)
+        .map(|text| (place, text));
 
     let login_file = logins.as_ref().map_or(path, |(file, _)| file);
     let mut unread = Vec::new();
     let mut join_cluster = |side, cluster: Cluster| {
         let mut given = given(side, args);
-        if let Some(converted) = &converted {
-            unread.extend(add_login(side, &mut given, &cluster.alias, converted, path));
+        if let Some(login) = input
+            .logins
+            .iter()
+            .find(|login| login.alias == cluster.alias)
+        {
+            unread.extend(add_login(side, &mut given, login));
         }
-        completed(side, given, cluster, login_file).map_err(refused)
+        add_security(&mut given, &cluster, login_file, &mut notes);
+
+        if given.servers.addresses.is_empty() {
+            let remedy = |why| refused(format!("{why}; give the addresses with {}", flag(side)));
+            given.servers.addresses = cluster.servers.map_err(remedy)?;
+        }
+        Ok::<_, InitError>(given)
     };
 
     let mut mirrors = Vec::new();
@@ -119,11 +123,19 @@ fn request_of_import(
         } else {
             topics.to_vec()
         };
+        let aliases = BySide {
+            source: flow.source.name(),
+            destination: import.target.name(),
+        };
+        let name = format!("{}-to-{}", aliases.source, aliases.destination);
         mirrors.push(Requested {
-            name: args.mirror.clone().or(Some(flow.name)),
+            name: args.mirror.clone().or(Some(name)),
             source: join_cluster(Side::Source, flow.source)?,
             topics,
-            settings: flow.settings,
+            settings: Settings {
+                aliases: Some(aliases),
+                ..flow.settings
+            },
             prefix: flow.prefix,
         });
     }
@@ -138,40 +150,10 @@ fn request_of_import(
 
     Ok(Request {
         destination,
-        logins: if has_logins { logins } else { None },
+        logins,
         mirrors,
-        notes: import.notes,
+        notes,
     })
-}
-
-/// `None` unless the file is JSON or YAML. The reader of properties reports a file that cannot be
-/// read.
-fn convert_file(path: &Path) -> Result<Option<Converted>, String> {
-    let bytes = refuse_pipe(path)
-        .and_then(|()| read_limited(path, MAX_FILE_BYTES))
-        .unwrap_or_default();
-    let text = decode(&bytes).ok();
-    text.and_then(|text| convert(&text)).transpose()
-}
-
-/// The import needs only the names of security keys, so it does not get their values.
-fn import_properties(properties: &Properties, target: Option<&str>) -> Result<Import, String> {
-    let mut values: Vec<(&str, String)> = Vec::new();
-    for (key, value) in properties.iter() {
-        let is_secret = key.contains("ssl.") || key.contains("sasl.");
-        let value = if is_secret {
-            String::new()
-        } else {
-            resolved(value, properties)
-        };
-        values.push((key, value));
-    }
-
-    let file: mm2::File<'_> = values
-        .iter()
-        .map(|(key, value)| (*key, value.as_str()))
-        .collect();
-    mm2::import(&file, target, &|key| properties.line_of(key))
 }
 
 fn describes_one_source(args: &InitArgs) -> bool {
@@ -188,7 +170,7 @@ fn given(side: Side, args: &InitArgs) -> Given {
     let mut servers = Servers::join(servers);
     let keys = Keys::new(keys);
 
-    if servers.addresses.is_empty() && args.from.is_none() {
+    if servers.addresses.is_empty() && args.from.is_empty() {
         servers = servers_of_properties_file(&keys).unwrap_or(servers);
     }
     Given { servers, keys }
@@ -204,38 +186,36 @@ fn servers_of_properties_file(keys: &Keys) -> Option<Servers> {
     Servers::parse(&resolved(properties.get(&key)?, &properties)).ok()
 }
 
-/// Takes from `file` the addresses and the security that the arguments lack.
-fn completed(side: Side, mut given: Given, cluster: Cluster, file: &Path) -> Result<Given, String> {
-    if given.servers.addresses.is_empty() {
-        let remedy = |reason| format!("{reason}; give the addresses with {}", flag(side));
-        given.servers.addresses = cluster.servers.map_err(remedy)?;
-    }
-
-    if given.keys.is_empty() && cluster.has_protocol {
+/// Points at `file` for the security of the cluster, or notes why its keys are not used.
+fn add_security(given: &mut Given, cluster: &Cluster, file: &Path, notes: &mut Notes) {
+    let cause = if !given.keys.is_empty() {
+        "an argument or a field of Strimzi gives its security"
+    } else if !cluster.has_protocol() {
+        "it has no security.protocol"
+    } else {
         given.keys.set("properties_file", &file.to_string_lossy());
         if let Some(prefix) = &cluster.prefix {
             given.keys.set("properties_prefix", prefix);
         }
+        return;
+    };
+
+    for key in &cluster.security_keys {
+        notes.warn(
+            key,
+            &format!("not used for {}, because {cause}", cluster.alias),
+        );
     }
-    Ok(given)
 }
 
 /// Adds the login of a cluster of Strimzi. Returns a line for each secret that is neither in the
-/// arguments nor in a file beside `file`.
-fn add_login(
-    side: Side,
-    given: &mut Given,
-    alias: &str,
-    converted: &Converted,
-    file: &Path,
-) -> Vec<String> {
+/// arguments nor in a file beside the resource.
+fn add_login(side: Side, given: &mut Given, login: &Login) -> Vec<String> {
     if given.keys.properties_file().is_some() {
         return Vec::new();
     }
-    let Some(login) = converted.logins.get(alias) else {
-        return Vec::new();
-    };
 
+    let Login { alias, file, .. } = login;
     let is_given = |key: &str| {
         let variable_key = key.replace("_file", "_env");
         given.keys.get(key).is_some() || given.keys.get(&variable_key).is_some()

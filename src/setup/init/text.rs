@@ -87,6 +87,9 @@ pub(super) struct Settings {
     pub(super) groups_seconds: Option<u32>,
     /// The names of the source and the destination of a pair.
     pub(super) pair: Option<BySide<String>>,
+    /// The names that MirrorMaker 2 has for the clusters. Those of a pair win.
+    pub(super) aliases: Option<BySide<String>>,
+    pub(super) starts_at_end: bool,
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,
     /// The topics that MirrorMaker 2 copies.
@@ -153,6 +156,7 @@ fn mirror_tables(draft: &Draft) -> String {
     let patterns = |texts: &[String]| (!texts.is_empty()).then(|| list(texts));
     let topic_keys = lines([
         ("prefix", settings.prefix.as_deref().map(value)),
+        ("start", settings.starts_at_end.then(|| value("latest"))),
         ("exclude", patterns(&settings.exclude)),
         ("config_exclude", patterns(&settings.config_exclude)),
         (
@@ -202,7 +206,8 @@ include = [
 }
 
 fn name_line(draft: &Draft, side: Side) -> String {
-    let names = draft.settings.pair.as_ref();
+    let Settings { pair, aliases, .. } = &draft.settings;
+    let names = pair.as_ref().or(aliases.as_ref());
     lines([("name", names.map(|names| value(&names[side])))])
 }
 

@@ -101,6 +101,84 @@ async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
     );
 }
 
+/// The configuration that `init` writes for these files, with the shared clusters as eu and us.
+async fn written(files: &[&str], arguments: &[&str]) -> String {
+    let (eu, us) = shared_pair().await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut from = Vec::new();
+    for (number, text) in files.iter().enumerate() {
+        let path = directory.path().join(number.to_string());
+        let text = text
+            .replace("eu.example.org:9092", &eu.bootstrap())
+            .replace("us.example.org:9092", &us.bootstrap());
+        std::fs::write(&path, text).unwrap();
+        from.push(format!("--from={}", path.display()));
+    }
+
+    let file = directory.path().join("truemirror.toml");
+    let mut arguments = arguments.to_vec();
+    arguments.extend(from.iter().map(String::as_str));
+    let (code, printed) = offline("init", &file, &arguments).await;
+    assert_eq!(code, Some(0), "{printed}");
+    std::fs::read_to_string(file).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connectors_in_any_form_become_one_mirror_between_named_clusters() {
+    let orders = include_str!("../../data/imports/connector.json");
+    let invoices = include_str!("../../data/imports/standalone.properties");
+    let groups = include_str!("../../data/imports/checkpoints.json");
+
+    let text = written(&[orders, invoices, groups], &[]).await;
+    let config = Config::parse("written", &text, None).unwrap();
+    let [mirror] = &config.mirrors[..] else {
+        panic!("{text}")
+    };
+    assert_eq!(mirror.name, "eu-to-us");
+    assert_eq!(mirror.source.name.as_deref(), Some("eu"));
+    assert_eq!(config.destination.name.as_deref(), Some("us"));
+    let selected = ["orders", "invoices", "other"].map(|name| mirror.topics.filter.matches(name));
+    assert_eq!(selected, [true, true, false]);
+    assert!(mirror.groups.filter.matches("shipping") && !mirror.groups.filter.matches("other"));
+
+    let padded = orders
+        .replace("\"eu\"", "\" eu \"")
+        .replace("\"orders\"", "[\"invoices\"]");
+    let text = written(&[&format!("[{groups}, {orders}, {padded}]")], &[]).await;
+    assert_eq!(
+        Config::parse("written", &text, None).unwrap().mirrors,
+        config.mirrors
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flow_gives_its_own_alias_and_start_and_two_flows_give_a_pair() {
+    let file = include_str!("../../data/imports/both-directions.properties").to_owned()
+        + "eu->us.source.cluster.alias = lyon\nus->eu.source.cluster.alias = ohio\n\
+           eu.consumer.auto.offset.reset = latest\neu->us.topics = .*mm2-two-flows\n";
+
+    let text = written(&[&file], &["--keep-prefix", "--target", "us"]).await;
+    assert!(
+        text.contains("prefix = \"lyon.\"\nstart = \"latest\"\n"),
+        "{text}"
+    );
+
+    let text = written(&[&file], &["--pair", "eu,us"]).await;
+    let config = Config::parse("written", &text, None).unwrap();
+    let mirror = &config.mirrors[0];
+    assert!(
+        mirror.name == "eu-to-us" && text.contains("[site.eu]"),
+        "{text}"
+    );
+    let selects = |prefix| {
+        mirror
+            .topics
+            .filter
+            .matches(&format!("{prefix}mm2-two-flows"))
+    };
+    assert_eq!(["", "lyon.", "ohio."].map(selects), [true, false, false]);
+}
+
 /// For `tests/run full`: the test starts two secured clusters.
 mod long {
     use std::time::Duration;

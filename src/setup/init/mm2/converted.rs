@@ -1,87 +1,204 @@
-//! The keys of an `mm2.properties` that a JSON or YAML document stands for.
+//! Joins connectors to the keys of one `mm2.properties`. Each of their keys becomes a key or a
+//! note.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use super::connector::{Connector, Role};
+use super::reasons::{is_security_of_cluster, reason};
+use crate::init::notes::{Notes, Weight};
 
-/// The keys of all documents of one file.
+const BOTH_CONNECTORS: &str = "add it with another --from, or put both in one JSON or YAML file";
+
+/// The keys that connectors stand for.
 #[derive(Default)]
-pub(in crate::init) struct Converted {
+pub(super) struct Converted {
     keys: BTreeMap<String, String>,
-    /// By alias: the clusters whose secrets are in Kubernetes.
-    pub(in crate::init) logins: BTreeMap<String, Login>,
+    /// The keys on whose values the connectors do not agree.
+    pub(super) disputed: BTreeSet<String>,
 }
 
-/// The scalar at this JSON pointer.
-pub(super) fn text_at(value: &Value, pointer: &str) -> Option<String> {
-    match value.pointer(pointer)? {
-        Value::String(text) => Some(text.clone()),
-        scalar @ (Value::Bool(_) | Value::Number(_)) => Some(scalar.to_string()),
-        _ => None,
-    }
-}
-
-/// The scalars of the object at this JSON pointer.
-pub(super) fn entries_at<'v>(value: &'v Value, pointer: &str) -> Vec<(&'v str, String)> {
-    let object = value.pointer(pointer).and_then(Value::as_object);
-    let entries = object.into_iter().flatten();
-    entries
-        .filter_map(|(key, value)| Some((key.as_str(), text_at(value, "")?)))
-        .collect()
-}
-
-/// The security of a cluster.
-#[derive(Default)]
-pub(in crate::init) struct Login {
-    /// Keys of the security table.
-    pub(in crate::init) keys: Vec<(String, String)>,
-    pub(in crate::init) secrets: Vec<SecretReference>,
-}
-
-/// A key of the security table whose content is in a Secret of Kubernetes.
-pub(in crate::init) struct SecretReference {
-    pub(in crate::init) key: &'static str,
-    /// The entry and its Secret, in words.
-    pub(in crate::init) description: String,
+/// A key of several connectors.
+struct Joined {
+    value: String,
+    is_disputed: bool,
 }
 
 impl Converted {
-    /// Adds a flow and its two aliases. Fails if the flow exists already.
-    pub(super) fn enable(&mut self, source: &str, target: &str) -> Result<(), String> {
+    pub(super) fn new(connectors: &[Connector], notes: &mut Notes) -> Result<Self, String> {
+        let mut by_flow: BTreeMap<String, Vec<&Connector>> = BTreeMap::new();
+        for connector in connectors {
+            by_flow.entry(connector.flow()).or_default().push(connector);
+        }
+
+        let no_source = format!(
+            "it has a MirrorCheckpointConnector, but the MirrorSourceConnector with the same \
+             aliases is missing: {BOTH_CONNECTORS}"
+        );
+        let mut converted = Self::default();
+        for (flow, connectors) in by_flow {
+            let (sources, checkpoints): (Vec<_>, Vec<_>) = connectors
+                .into_iter()
+                .partition(|connector| connector.role == Role::Records);
+            let Some(first) = sources.first() else {
+                notes.warn(&flow, &no_source);
+                continue;
+            };
+
+            let mut keys = joined(&sources, "topics");
+            if checkpoints.is_empty() && !keys.contains_key("groups") {
+                let reason = format!(
+                    "without a MirrorCheckpointConnector, the mirror selects all groups. If you \
+                     have one, {BOTH_CONNECTORS}"
+                );
+                notes.warn(&flow, &reason);
+            }
+            add_group_keys(&mut keys, joined(&checkpoints, "groups"), notes);
+            converted.add_flow(first, keys, notes)?;
+        }
+
+        if connectors.is_empty() {
+            Err(
+                "it has no MirrorSourceConnector, and no KafkaMirrorMaker2 with a sourceConnector"
+                    .to_owned(),
+            )
+        } else if converted.keys.is_empty() {
+            Err(no_source)
+        } else {
+            Ok(converted)
+        }
+    }
+
+    /// Enables the flow of `connector`, with these keys.
+    fn add_flow(
+        &mut self,
+        connector: &Connector,
+        keys: BTreeMap<String, Joined>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        let source = connector.aliases.source.as_str();
+        let target = connector.aliases.destination.as_str();
+        if source == target {
+            return Err(format!(
+                "the source and the target both have the alias {source}: give each its own"
+            ));
+        }
         let clusters = self.keys.entry("clusters".to_owned()).or_default();
         clusters.extend([source, ",", target, ","]);
 
-        let key = format!("{source}->{target}.enabled");
-        match self.keys.insert(key, "true".to_owned()) {
-            Some(_) => Err(format!(
-                "two connectors copy from {source} to {target}: join their topics, and keep one \
-                 connector"
-            )),
-            None => Ok(()),
-        }
-    }
+        let flow = connector.flow();
+        for (name, Joined { value, is_disputed }) in keys {
+            // source.cluster.KEY and source.KEY are both keys of the source.
+            let (side, rest) = name.split_once('.').unwrap_or_default();
+            let rest = rest.strip_prefix("cluster.").unwrap_or(rest);
+            let is_security = is_security_of_cluster(rest);
+            let is_of_cluster = is_security || rest == "bootstrap.servers";
+            let key = match side {
+                "source" if is_of_cluster => format!("{source}.{rest}"),
+                "target" if is_of_cluster => format!("{target}.{rest}"),
+                _ if name.starts_with("config.providers") => name.clone(),
+                _ => format!("{flow}.{name}"),
+            };
 
-    /// `scope` is the alias of a cluster, or a flow such as `eu->us`.
-    pub(super) fn set(&mut self, scope: &str, key: &str, value: String) {
-        self.keys.insert(format!("{scope}.{key}"), value);
+            let differs = is_disputed || self.keys.get(&key).is_some_and(|old| *old != value);
+            if differs && is_security {
+                notes.warn(
+                    &key,
+                    "the connectors differ in it, and a cluster gets only one value",
+                );
+            } else if differs {
+                self.disputed.insert(key.clone());
+            }
+            self.keys.insert(key, value);
+        }
+
+        let enabled = format!("{flow}.enabled");
+        let own_value = self.keys.insert(enabled.clone(), "true".to_owned());
+        let is_disputed = self.disputed.remove(&enabled);
+        if is_disputed || own_value.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
+            notes.warn(
+                &enabled,
+                "truemirror run also copies for a connector that is not enabled",
+            );
+        }
+        Ok(())
     }
 
     /// The text of the properties file.
-    pub(in crate::init) fn properties(&self) -> String {
-        let escaped = |text: &str| {
-            text.replace('\\', r"\\")
-                .replace('\n', r"\n")
-                .replace('\r', r"\r")
-        };
-
+    pub(super) fn properties(&self) -> String {
         let mut text = String::new();
         for (key, value) in &self.keys {
-            text.push_str(&format!("{} = {}\n", escaped(key), escaped(value)));
+            let key = escaped(key, " \t\x0c=:#!");
+            text.push_str(&format!("{key} = {}\n", escaped(value, "")));
         }
         text
     }
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+/// Puts a backslash in front of the `special` characters, and keeps the text on one line.
+fn escaped(text: &str, special: &str) -> String {
+    let mut escaped = String::new();
+    for c in text.chars() {
+        match c {
+            '\n' => escaped.push_str(r"\n"),
+            '\r' => escaped.push_str(r"\r"),
+            '\0' => escaped.push_str(r"\u0000"),
+            c if c == '\\' || special.contains(c) => escaped.extend(['\\', c]),
+            c => escaped.push(c),
+        }
+    }
+    escaped
+}
+
+/// The keys of connectors with one role and flow. The key `selection` gets the patterns of all.
+fn joined(connectors: &[&Connector], selection: &str) -> BTreeMap<String, Joined> {
+    let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (key, value) in connectors.iter().flat_map(|connector| &connector.config) {
+        values.entry(key).or_default().push(value);
+    }
+
+    let keys = values.into_iter().map(|(key, mut values)| {
+        let one_has_default = values.len() < connectors.len();
+        values.dedup();
+        let joined = if key == selection {
+            values.extend(one_has_default.then_some(".*"));
+            Joined {
+                value: values.join(","),
+                is_disputed: false,
+            }
+        } else {
+            Joined {
+                is_disputed: one_has_default || values.len() > 1,
+                value: values.pop().unwrap_or_default().to_owned(),
+            }
+        };
+        (key.to_owned(), joined)
+    });
+    keys.collect()
+}
+
+/// Adds to the keys of a source connector those of its checkpoint connector that concern groups.
+fn add_group_keys(
+    keys: &mut BTreeMap<String, Joined>,
+    of_checkpoints: BTreeMap<String, Joined>,
+    notes: &mut Notes,
+) {
+    for (name, joined) in of_checkpoints {
+        let is_equal = keys.get(&name).map(|own| own.value == joined.value);
+        if name.contains("group") {
+            if is_equal == Some(false) {
+                notes.mention(&name, "the value of the MirrorCheckpointConnector wins");
+            }
+            keys.insert(name, joined);
+        } else if is_equal != Some(true) || joined.is_disputed {
+            let reason = reason(&name, Some(&joined.value));
+            match reason.weight {
+                Weight::Harmless => notes.mention(&name, reason.text),
+                Weight::Warning => notes.warn(
+                    &name,
+                    "the MirrorCheckpointConnector has its own value, but that of the \
+                     MirrorSourceConnector counts",
+                ),
+            }
+        }
     }
 }

@@ -1,106 +1,78 @@
-//! Turns the JSON of Kafka Connect and the resources of Strimzi into the keys of an
-//! `mm2.properties`. Must not read files.
+//! Finds the connectors in the JSON of Kafka Connect and in the resources of Strimzi. Must not read
+//! files.
+
+use std::path::Path;
 
 use serde_json::Value;
 
-use super::converted::{Converted, entries_at, text_at};
-use super::strimzi;
+use super::connector::Connector;
+use super::fields::{note_rest, take_config, take_text};
+use super::strimzi::{self, Login};
+use crate::init::notes::Notes;
 
-/// `None` if the text is neither JSON nor a resource of Kubernetes.
-pub(in crate::init) fn convert(text: &str) -> Option<Result<Converted, String>> {
-    let documents = if text.trim_start().starts_with(['{', '[']) {
-        parse_json(text)
-    } else if text.lines().any(|line| line.starts_with("apiVersion:")) {
-        parse_yaml(text)
-    } else {
-        return None;
-    };
-    Some(documents.and_then(convert_documents))
+/// What the files have, so far.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) connectors: Vec<Connector>,
+    pub(super) logins: Vec<Login>,
 }
 
-fn parse_json(text: &str) -> Result<Vec<Value>, String> {
-    let documents = serde_json::Deserializer::from_str(text).into_iter();
-    documents
-        .collect::<Result<_, _>>()
-        .map_err(|error| format!("it is no valid JSON: {error}"))
-}
-
-fn parse_yaml(text: &str) -> Result<Vec<Value>, String> {
-    // The parser's message quotes lines, which can have secrets.
-    serde_saphyr::from_multiple(text).map_err(|error| match error.location() {
-        Some(place) => format!("it is no valid YAML at line {}", place.line()),
-        None => "it is no valid YAML".to_owned(),
-    })
-}
-
-fn convert_documents(documents: Vec<Value>) -> Result<Converted, String> {
-    let mut converted = Converted::default();
-    converted.add_all(&Value::Array(documents))?;
-    if converted.is_empty() {
-        return Err("it has no MirrorSourceConnector and no KafkaMirrorMaker2".to_owned());
-    }
-    Ok(converted)
-}
-
-impl Converted {
-    /// Adds the connectors and resources at any depth, because they can stand in lists, and in the
-    /// responses of Connect's API. Both parsers limit the depth, and with it this recursion.
-    fn add_all(&mut self, value: &Value) -> Result<(), String> {
-        if let Some(class) = text_at(value, "/connector.class") {
-            return self.add_connector(&class, value);
-        }
-
-        let kind = text_at(value, "/kind");
-        match (kind.as_deref(), value.get("spec")) {
-            (Some("KafkaMirrorMaker2"), Some(spec)) => strimzi::add(self, spec),
-            (Some("KafkaConnector"), Some(spec)) => {
-                let class = text_at(spec, "/class").unwrap_or_default();
-                self.add_connector(&class, spec.get("config").unwrap_or(spec))
-            }
-            _ => match value {
-                Value::Array(items) => items.iter().try_for_each(|item| self.add_all(item)),
-                Value::Object(fields) => fields.values().try_for_each(|field| self.add_all(field)),
-                _ => Ok(()),
-            },
-        }
+impl Found {
+    /// Takes the connectors of a document of `file`, and notes all its other fields.
+    pub(super) fn add(
+        &mut self,
+        mut document: Value,
+        file: &Path,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        self.take(&mut document, file, notes)?;
+        note_rest(&document, "", "", notes);
+        Ok(())
     }
 
-    fn add_connector(&mut self, class: &str, config: &Value) -> Result<(), String> {
-        let copies_records = class.ends_with("MirrorSourceConnector");
-        if !copies_records && !class.ends_with("MirrorCheckpointConnector") {
+    /// Looks at any depth, because connectors can stand in lists, and in the responses of Connect's
+    /// API. Both parsers limit the depth, and with it this recursion.
+    fn take(&mut self, value: &mut Value, file: &Path, notes: &mut Notes) -> Result<(), String> {
+        if let Some(class) = take_text(value, "/connector.class") {
+            let config = take_config(value, "")?;
+            self.connectors
+                .extend(Connector::new(&class, config, notes)?);
             return Ok(());
         }
 
-        let alias = |side: &str| {
-            text_at(config, &format!("/{side}.cluster.alias"))
-                .filter(|alias| !alias.is_empty())
-                .unwrap_or_else(|| side.to_owned())
-        };
-        let source = alias("source");
-        let target = alias("target");
-        let flow = format!("{source}->{target}");
-        if copies_records {
-            self.enable(&source, &target)?;
+        let known = self.connectors.len();
+        let kind = take_text(value, "/kind");
+        match (kind.as_deref(), value.get_mut("spec")) {
+            (Some("KafkaMirrorMaker2"), Some(spec)) => {
+                let resource = strimzi::take(spec, file, notes)?;
+                self.connectors.extend(resource.connectors);
+                self.logins.extend(resource.logins);
+            }
+            (Some("KafkaConnector"), Some(spec)) => {
+                let class =
+                    take_text(spec, "/class").ok_or("a KafkaConnector has no spec.class")?;
+                let config = take_config(spec, "/config")?;
+                self.connectors
+                    .extend(Connector::new(&class, config, notes)?);
+            }
+            _ => {
+                let mut take = |inner: &mut Value| self.take(inner, file, notes);
+                match value {
+                    Value::Array(items) => items.iter_mut().try_for_each(&mut take)?,
+                    Value::Object(fields) => fields.values_mut().try_for_each(&mut take)?,
+                    _ => {}
+                }
+            }
         }
 
-        for (key, value) in entries_at(config, "") {
-            // Of a checkpoint connector, only the keys about groups count.
-            if !copies_records && !key.contains("group") {
-                continue;
-            }
-
-            // source.cluster.KEY and source.KEY are both keys of the source.
-            let scoped_key = key
-                .split_once('.')
-                .map(|(side, rest)| (side, rest.strip_prefix("cluster.").unwrap_or(rest)));
-            match scoped_key {
-                Some(("source", "alias")) if value.is_empty() => self.set(&flow, key, value),
-                Some(("source" | "target", "alias") | ("connector", "class")) => {}
-                None if key == "name" => {}
-                Some(("source", key)) => self.set(&source, key, value),
-                Some(("target", key)) => self.set(&target, key, value),
-                _ => self.set(&flow, key, value),
-            }
+        if let Some(kind) = kind
+            && self.connectors.len() == known
+            && value.get("apiVersion").is_some()
+        {
+            let name = take_text(&mut value.take(), "/metadata/name").unwrap_or_default();
+            let reason =
+                "this resource is not read, because it has no connector that truemirror replaces";
+            notes.warn(format!("{kind} {name}").trim_end(), reason);
         }
         Ok(())
     }

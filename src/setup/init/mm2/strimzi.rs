@@ -1,15 +1,22 @@
 //! Reads the `spec` of Strimzi's `KafkaMirrorMaker2`, with `clusters` or with `target` and
 //! `source`. Must not ask Kubernetes.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use super::converted::{Converted, Login, SecretReference, entries_at, text_at};
+use serde_json::Value;
+use truemirror_domain::side::BySide;
+
+use super::connector::{Connector, Role, checked_alias};
+use super::fields::{list, take_config, take_text};
+use super::reasons::{OVERRIDDEN, is_security_of_cluster, reason};
+use crate::init::notes::Notes;
 
 /// A setting that Strimzi keeps in a Secret of Kubernetes.
 struct SecretSetting {
     /// The key of the security table.
     key: &'static str,
-    /// The JSON pointer from a cluster to its reference to the Secret.
+    /// The JSON pointer from a cluster to its reference to the Secret, or to a list of them.
     reference: &'static str,
     /// The JSON pointer from the reference to the name of the entry in the Secret.
     entry: &'static str,
@@ -18,7 +25,7 @@ struct SecretSetting {
 const SECRETS: [SecretSetting; 7] = [
     SecretSetting {
         key: "ca_file",
-        reference: "/tls/trustedCertificates/0",
+        reference: "/tls/trustedCertificates",
         entry: "/certificate",
     },
     SecretSetting {
@@ -48,7 +55,7 @@ const SECRETS: [SecretSetting; 7] = [
     },
     SecretSetting {
         key: "oauth_ca_file",
-        reference: "/authentication/tlsTrustedCertificates/0",
+        reference: "/authentication/tlsTrustedCertificates",
         entry: "/certificate",
     },
 ];
@@ -72,81 +79,181 @@ const PATTERNS: [(&str, &str); 6] = [
     ("groups.exclude", "/groupsExcludePattern"),
 ];
 
-/// Adds the clusters and the mirrors of one resource.
-pub(super) fn add(converted: &mut Converted, spec: &Value) -> Result<(), String> {
-    let list = |key| {
-        spec.get(key)
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
+const CONNECTORS: [(&str, Role); 2] = [
+    ("sourceConnector", Role::Records),
+    ("checkpointConnector", Role::Groups),
+];
+
+/// The security of a cluster.
+pub(in crate::init) struct Login {
+    pub(in crate::init) alias: String,
+    /// The file with the resource. The operator saves the secrets beside it.
+    pub(in crate::init) file: PathBuf,
+    /// Keys of the security table.
+    pub(in crate::init) keys: Vec<(String, String)>,
+    pub(in crate::init) secrets: Vec<SecretReference>,
+}
+
+/// A key of the security table whose content is in Secrets of Kubernetes.
+#[derive(PartialEq, Eq)]
+pub(in crate::init) struct SecretReference {
+    pub(in crate::init) key: &'static str,
+    /// The entries and their Secrets, in words.
+    pub(in crate::init) description: String,
+}
+
+/// What one resource has.
+#[derive(Default)]
+pub(super) struct Resource {
+    pub(super) connectors: Vec<Connector>,
+    pub(super) logins: Vec<Login>,
+    /// By alias: the keys with the addresses and the security of a cluster.
+    clusters: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Takes the clusters and the mirrors out of `spec`, which stands in `file`.
+pub(super) fn take(spec: &mut Value, file: &Path, notes: &mut Notes) -> Result<Resource, String> {
+    let mut resource = Resource::default();
+    for cluster in list(spec, "/clusters") {
+        resource.take_cluster(cluster, file, notes)?;
+    }
+    let common_target = match spec.get_mut("target") {
+        Some(cluster) => Some(resource.take_cluster(cluster, file, notes)?),
+        None => None,
     };
 
-    let sources = list("mirrors").filter_map(|mirror| mirror.get("source"));
-    for cluster in list("clusters").chain(spec.get("target")).chain(sources) {
-        add_cluster(converted, cluster)?;
+    for mirror in list(spec, "/mirrors") {
+        let source = match mirror.get_mut("source") {
+            Some(cluster) => Some(resource.take_cluster(cluster, file, notes)?),
+            None => take_text(mirror, "/sourceCluster"),
+        };
+        let target = common_target
+            .clone()
+            .or_else(|| take_text(mirror, "/targetCluster"));
+        let aliases = BySide {
+            source: source.ok_or("a mirror has neither source nor sourceCluster")?,
+            destination: target.ok_or("a mirror has no targetCluster, and spec has no target")?,
+        };
+        resource.take_mirror(mirror, &aliases, notes)?;
     }
-    for mirror in list("mirrors") {
-        if mirror.get("sourceConnector").is_some() {
-            add_mirror(converted, spec, mirror)?;
-        }
-    }
-    Ok(())
+    Ok(resource)
 }
 
-fn add_cluster(converted: &mut Converted, cluster: &Value) -> Result<(), String> {
-    let alias = text_at(cluster, "/alias").ok_or("a cluster has no alias")?;
-    for (key, value) in entries_at(cluster, "/config") {
-        converted.set(&alias, key, value);
-    }
-    if let Some(servers) = text_at(cluster, "/bootstrapServers") {
-        converted.set(&alias, "bootstrap.servers", servers);
+impl Resource {
+    /// Returns the alias.
+    fn take_cluster(
+        &mut self,
+        cluster: &mut Value,
+        file: &Path,
+        notes: &mut Notes,
+    ) -> Result<String, String> {
+        let alias = take_text(cluster, "/alias").ok_or("a cluster has no alias")?;
+        let alias = checked_alias("the alias of a cluster", alias)?;
+        self.logins.push(take_login(cluster, &alias, file, notes));
+
+        let mut keys = BTreeMap::new();
+        for (name, value) in take_config(cluster, "/config")? {
+            if is_security_of_cluster(&name) {
+                keys.insert(name, value);
+            } else {
+                let reason = reason(&name, Some(&value));
+                notes.add(reason.weight, &format!("{alias}.{name}"), reason.text);
+            }
+        }
+        if let Some(servers) = take_text(cluster, "/bootstrapServers") {
+            keys.insert("bootstrap.servers".to_owned(), servers);
+        }
+
+        if self
+            .clusters
+            .get(&alias)
+            .is_some_and(|earlier| *earlier != keys)
+        {
+            return Err(format!(
+                "two different clusters have the alias {alias}: give each its own"
+            ));
+        }
+        self.clusters.insert(alias.clone(), keys);
+        Ok(alias)
     }
 
-    converted.logins.insert(alias, login(cluster));
-    Ok(())
+    fn take_mirror(
+        &mut self,
+        mirror: &mut Value,
+        aliases: &BySide<String>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        // The keys that Strimzi gives to each connector of the mirror.
+        let mut common = Vec::new();
+        for (side, alias) in [
+            ("source", &aliases.source),
+            ("target", &aliases.destination),
+        ] {
+            let keys = self.clusters.get(alias).ok_or_else(|| {
+                format!("{side}Cluster is {alias:?}, but no entry of spec.clusters has this alias")
+            })?;
+            for (name, value) in keys {
+                common.push((format!("{side}.cluster.{name}"), value.clone()));
+            }
+        }
+        for (key, pointer) in PATTERNS {
+            common.extend(take_text(mirror, pointer).map(|pattern| (key.to_owned(), pattern)));
+        }
+
+        if CONNECTORS
+            .iter()
+            .all(|(field, _)| mirror.get(field).is_none())
+        {
+            let flow = format!("{}->{}", aliases.source, aliases.destination);
+            notes.mention(&flow, "a mirror without a sourceConnector copies nothing");
+        }
+        for (field, role) in CONNECTORS {
+            let Some(connector) = mirror.get_mut(field) else {
+                continue;
+            };
+
+            let mut config = take_config(connector, "/config")?;
+            for (key, value) in &common {
+                let replaced = config.insert(key.clone(), value.clone());
+                if replaced.is_some_and(|replaced| replaced != *value) {
+                    notes.warn(&format!("{key} of {field}"), OVERRIDDEN);
+                }
+            }
+            self.connectors.push(Connector {
+                role,
+                aliases: aliases.clone(),
+                config,
+            });
+        }
+        Ok(())
+    }
 }
 
-fn add_mirror(converted: &mut Converted, spec: &Value, mirror: &Value) -> Result<(), String> {
-    let source = text_at(mirror, "/source/alias").or_else(|| text_at(mirror, "/sourceCluster"));
-    let target = text_at(spec, "/target/alias").or_else(|| text_at(mirror, "/targetCluster"));
-    let (source, target) = source
-        .zip(target)
-        .ok_or("a mirror lacks its source or its target")?;
-    converted.enable(&source, &target)?;
-
-    // A later value of a key replaces an earlier one.
-    let flow = format!("{source}->{target}");
-    for (key, value) in entries_at(mirror, "/checkpointConnector/config") {
-        if key.contains("group") {
-            converted.set(&flow, key, value);
+fn take_login(cluster: &mut Value, alias: &str, file: &Path, notes: &mut Notes) -> Login {
+    let mechanism = match take_text(cluster, "/authentication/type").as_deref() {
+        Some(kind @ ("plain" | "scram-sha-256" | "scram-sha-512")) => {
+            Some(kind.to_ascii_uppercase())
         }
-    }
-    for (key, value) in entries_at(mirror, "/sourceConnector/config") {
-        converted.set(&flow, key, value);
-    }
-    for (key, pointer) in PATTERNS {
-        if let Some(pattern) = text_at(mirror, pointer) {
-            converted.set(&flow, key, pattern);
+        Some("oauth") => Some("OAUTHBEARER".to_owned()),
+        Some("tls") | None => None,
+        Some(_) => {
+            notes.warn(
+                &format!("authentication.type of {alias}"),
+                "init does not translate this type; give the login with --source-security or \
+                 --destination-security",
+            );
+            None
         }
-    }
-    Ok(())
-}
-
-fn login(cluster: &Value) -> Login {
-    let field = |name: &str| text_at(cluster, &format!("/authentication/{name}"));
-    let mechanism = field("type").and_then(|kind| match kind.as_str() {
-        "plain" | "scram-sha-256" | "scram-sha-512" => Some(kind.to_ascii_uppercase()),
-        "oauth" => Some("OAUTHBEARER".to_owned()),
-        _ => None,
-    });
+    };
 
     // The key verify_hostname implies TLS, so that no password goes out in a first try without TLS.
-    let algorithm = text_at(cluster, "/config/ssl.endpoint.identification.algorithm");
-    let verifies_host = algorithm.is_none_or(|name| !name.is_empty());
-    let verify_hostname = cluster.get("tls").map(|_| verifies_host.to_string());
+    let verify_hostname = cluster.get("tls").is_some().then(|| {
+        let algorithm = take_text(cluster, "/config/ssl.endpoint.identification.algorithm");
+        algorithm.is_none_or(|name| !name.is_empty()).to_string()
+    });
 
     let keys = LOGIN_FIELDS
-        .map(|(key, name)| (key, field(name)))
+        .map(|(key, name)| (key, take_text(cluster, &format!("/authentication/{name}"))))
         .into_iter()
         .chain([
             ("sasl_mechanism", mechanism),
@@ -154,20 +261,46 @@ fn login(cluster: &Value) -> Login {
         ])
         .filter_map(|(key, value)| Some((key.to_owned(), value?)))
         .collect();
-    let secrets = SECRETS
+
+    // A certificate and its key share one reference, so each setting reads a copy of it.
+    let secrets: Vec<_> = SECRETS
         .iter()
-        .filter_map(|setting| secret_reference(cluster, setting))
+        .filter_map(|setting| {
+            secret_reference(cluster.pointer(setting.reference)?.clone(), setting)
+        })
         .collect();
-    Login { keys, secrets }
+    for setting in &SECRETS {
+        if secrets.iter().any(|secret| secret.key == setting.key)
+            && let Some(reference) = cluster.pointer_mut(setting.reference)
+        {
+            reference.take();
+        }
+    }
+
+    Login {
+        alias: alias.to_owned(),
+        file: file.to_owned(),
+        keys,
+        secrets,
+    }
 }
 
-/// `None` if the cluster does not have the setting.
-fn secret_reference(cluster: &Value, setting: &SecretSetting) -> Option<SecretReference> {
-    let reference = cluster.pointer(setting.reference)?;
-    let entry = text_at(reference, setting.entry).or_else(|| text_at(reference, "/pattern"))?;
-    let secret = text_at(reference, "/secretName")?;
-    Some(SecretReference {
+/// `None` if there is no reference, or if one is incomplete.
+fn secret_reference(references: Value, setting: &SecretSetting) -> Option<SecretReference> {
+    let mut references = match references {
+        Value::Array(several) => several,
+        one => vec![one],
+    };
+
+    let mut entries = Vec::new();
+    for reference in &mut references {
+        let entry =
+            take_text(reference, setting.entry).or_else(|| take_text(reference, "/pattern"))?;
+        let secret = take_text(reference, "/secretName")?;
+        entries.push(format!("{entry} of Secret {secret}"));
+    }
+    (!entries.is_empty()).then(|| SecretReference {
         key: setting.key,
-        description: format!("{entry} of Secret {secret}"),
+        description: entries.join(" followed by "),
     })
 }

@@ -1,0 +1,79 @@
+//! Takes the keys of one cluster of MirrorMaker 2. Must not look at the values of security keys:
+//! the configuration points at the file for them.
+
+use truemirror_config::is_security_key;
+use truemirror_domain::address::Address;
+
+use super::file::{Entry, File};
+use super::left_out::is_plausible_key;
+use super::reasons::is_security_of_cluster;
+use crate::init::arguments::Servers;
+
+/// An entry of `clusters`.
+#[derive(Debug)]
+pub(in crate::init) struct Cluster {
+    pub(in crate::init) alias: String,
+    /// The addresses, or why the file gives none.
+    pub(in crate::init) servers: Result<Vec<Address>, String>,
+    /// The keys of TLS and the login. They need a note unless the configuration points at the file.
+    pub(in crate::init) security_keys: Vec<String>,
+    /// The alias with its dot, if any key begins with it.
+    pub(in crate::init) prefix: Option<String>,
+}
+
+impl Cluster {
+    pub(super) fn take(file: &File, alias: &str) -> Self {
+        let key = format!("{alias}.bootstrap.servers");
+        let servers = match file.take(&[key.as_str(), "bootstrap.servers"]) {
+            Some(entry) => addresses(entry),
+            None => Err(format!("{key} is missing")),
+        };
+
+        let prefix = format!("{alias}.");
+        let mut security_keys = Vec::new();
+        for Entry { key, .. } in file.entries() {
+            let is_security = match key.strip_prefix(&prefix) {
+                Some(name) => is_security_of_cluster(name) && is_plausible_key(name),
+                None => is_security_key(key) && is_plausible_key(key),
+            };
+            if is_security {
+                file.take(&[key]);
+                security_keys.push(key.clone());
+            }
+        }
+
+        let has_own_keys = file.entries().any(|entry| entry.key.starts_with(&prefix));
+        Self {
+            alias: alias.to_owned(),
+            servers,
+            security_keys,
+            prefix: has_own_keys.then_some(prefix),
+        }
+    }
+
+    /// Without a `security.protocol`, the configuration needs nothing from the file later.
+    pub(in crate::init) fn has_protocol(&self) -> bool {
+        let mut keys = self.security_keys.iter();
+        keys.any(|key| key.ends_with("security.protocol"))
+    }
+
+    /// The alias in the characters that the name of a cluster can have.
+    pub(in crate::init) fn name(&self) -> String {
+        let is_forbidden = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
+        self.alias.replace(is_forbidden, "_")
+    }
+}
+
+fn addresses(entry: &Entry) -> Result<Vec<Address>, String> {
+    if let Some(cause) = entry.stray_text() {
+        return Err(format!("{}: {cause}", entry.key));
+    }
+
+    // Kafka's clients ignore the name of a listener in front of an address.
+    let words = entry.text()?.split(|c: char| c == ',' || c.is_whitespace());
+    let bare = words.map(|word| word.split_once("://").map_or(word, |(_, rest)| rest));
+    match Servers::parse(&bare.collect::<Vec<_>>().join(",")) {
+        Ok(servers) => Ok(servers.addresses),
+        Err(error) => Err(format!("{}: {error}", entry.key)),
+    }
+}

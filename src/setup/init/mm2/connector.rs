@@ -1,0 +1,87 @@
+//! One connector of MirrorMaker 2, whatever form its file had.
+
+use std::collections::BTreeMap;
+
+use truemirror_domain::side::BySide;
+
+use super::reasons::NO_HEARTBEATS;
+use crate::init::notes::Notes;
+
+/// What a connector copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Records,
+    Groups,
+}
+
+pub(super) struct Connector {
+    pub(super) role: Role,
+    pub(super) aliases: BySide<String>,
+    pub(super) config: BTreeMap<String, String>,
+}
+
+impl Connector {
+    /// `None`, with a note, if the class copies neither records nor groups.
+    pub(super) fn new(
+        class: &str,
+        mut config: BTreeMap<String, String>,
+        notes: &mut Notes,
+    ) -> Result<Option<Self>, String> {
+        if class.contains(|c: char| c.is_whitespace() || "\"'{".contains(c)) {
+            return Err("connector.class must have no quote, comment or placeholder".to_owned());
+        }
+
+        // Kafka Connect also takes a class without its package, and without this word.
+        let role = match class.trim_end_matches("Connector") {
+            name if name.ends_with("MirrorSource") => Role::Records,
+            name if name.ends_with("MirrorCheckpoint") => Role::Groups,
+            name if name.ends_with("MirrorHeartbeat") => {
+                notes.mention("MirrorHeartbeatConnector", NO_HEARTBEATS);
+                return Ok(None);
+            }
+            _ => {
+                let name = config.get("name").map_or(class, String::as_str);
+                notes.warn(
+                    name,
+                    "truemirror replaces only the connectors of MirrorMaker 2",
+                );
+                return Ok(None);
+            }
+        };
+
+        let mut take_alias = |side: &str| {
+            let key = format!("{side}.cluster.alias");
+            // An empty alias stays a key, because it decides the names of the copies.
+            let is_named = config.get(&key).is_some_and(|alias| !alias.is_empty());
+            match is_named.then(|| config.remove(&key)).flatten() {
+                Some(alias) => checked_alias(&key, alias),
+                None => Ok(side.to_owned()),
+            }
+        };
+        let aliases = BySide {
+            source: take_alias("source")?,
+            destination: take_alias("target")?,
+        };
+        Ok(Some(Self {
+            role,
+            aliases,
+            config,
+        }))
+    }
+
+    /// Such as `eu->us`.
+    pub(super) fn flow(&self) -> String {
+        format!("{}->{}", self.aliases.source, self.aliases.destination)
+    }
+}
+
+/// An alias becomes a part of keys, and an item of a list. `key` is where it stands.
+pub(super) fn checked_alias(key: &str, alias: String) -> Result<String, String> {
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || ",{[\\\"'".contains(c);
+    if alias.is_empty() || alias.contains(is_forbidden) {
+        return Err(format!(
+            "{key} must be one word, without a comma, a quote, a comment or a placeholder"
+        ));
+    }
+    Ok(alias)
+}

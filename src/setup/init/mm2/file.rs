@@ -1,0 +1,134 @@
+//! The keys of an `mm2.properties`, and which of them the import has taken. A key counts as taken
+//! only when its value is asked for, and all others get a note, so none can be lost in silence.
+//! Must not put a value into a message: it can be a secret.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use truemirror_config::{Properties, resolved, split_list};
+
+/// What the import has done with a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Usage {
+    Unread,
+    /// Another key for the same setting has won.
+    Overridden,
+    Taken,
+}
+
+pub(super) struct Entry {
+    pub(super) key: String,
+    /// With its placeholders resolved. It is empty for a key of TLS or SASL.
+    pub(super) value: String,
+    /// `None` for a key of a connector.
+    pub(super) line: Option<usize>,
+    /// The connectors do not agree on the value.
+    pub(super) is_disputed: bool,
+    usage: Cell<Usage>,
+}
+
+pub(in crate::init) struct File(BTreeMap<String, Entry>);
+
+impl File {
+    pub(super) fn new(properties: &Properties) -> Self {
+        let entries = properties.iter().map(|(key, value)| {
+            let is_secret = key.contains("ssl.") || key.contains("sasl.");
+            let entry = Entry {
+                key: key.to_owned(),
+                value: if is_secret {
+                    String::new()
+                } else {
+                    resolved(value, properties)
+                },
+                line: properties.line_of(key),
+                is_disputed: false,
+                usage: Cell::new(Usage::Unread),
+            };
+            (key.to_owned(), entry)
+        });
+        Self(entries.collect())
+    }
+
+    /// For keys that were made of connectors. Their lines are not those of the operator's files.
+    pub(super) fn of_connectors(properties: &Properties, disputed: &BTreeSet<String>) -> Self {
+        let mut file = Self::new(properties);
+        for entry in file.0.values_mut() {
+            entry.line = None;
+            entry.is_disputed = disputed.contains(&entry.key);
+        }
+        file
+    }
+
+    /// Takes the first of `keys` that the file has.
+    pub(super) fn take(&self, keys: &[impl AsRef<str>]) -> Option<&Entry> {
+        let mut present = keys.iter().filter_map(|key| self.0.get(key.as_ref()));
+        let winner = present.next()?;
+        winner.usage.set(Usage::Taken);
+
+        for other in present {
+            other.usage.set(other.usage().max(Usage::Overridden));
+        }
+        Some(winner)
+    }
+
+    /// All keys. This takes none of them.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.0.values()
+    }
+}
+
+impl Entry {
+    pub(super) fn usage(&self) -> Usage {
+        self.usage.get()
+    }
+
+    /// The value, unless it still has a placeholder.
+    pub(super) fn text(&self) -> Result<&str, String> {
+        if self.value.contains("${") {
+            return Err(self.fault("has a placeholder that cannot be resolved here"));
+        }
+        Ok(&self.value)
+    }
+
+    /// The value as `parse` reads it. `allowed` describes the values that it accepts.
+    pub(super) fn parsed<'e, T>(
+        &'e self,
+        allowed: &str,
+        parse: impl FnOnce(&'e str) -> Option<T>,
+    ) -> Result<T, String> {
+        parse(self.text()?).ok_or_else(|| match self.stray_text() {
+            Some(cause) => self.fault(&format!("must be {allowed}; {cause}")),
+            None => self.fault(&format!("must be {allowed}")),
+        })
+    }
+
+    pub(super) fn flag(&self) -> Result<bool, String> {
+        self.parsed("true or false", |text| {
+            text.to_ascii_lowercase().parse().ok()
+        })
+    }
+
+    /// Explains text that Java takes for a part of the value, although its writer did not mean it.
+    pub(super) fn stray_text(&self) -> Option<&'static str> {
+        let mut words = self.value.split_whitespace();
+        if words.any(|word| word.starts_with('#') || word.starts_with("//")) {
+            Some("a comment behind a value is a part of the value: give it a line of its own")
+        } else if self.value.starts_with(['"', '\'', '“', '„', '‘']) {
+            Some("quotes are a part of the value: remove them")
+        } else {
+            None
+        }
+    }
+
+    fn fault(&self, text: &str) -> String {
+        match self.line {
+            Some(line) => format!("line {line}: {} {text}", self.key),
+            None => format!("{} {text}", self.key),
+        }
+    }
+}
+
+/// The items of a value with commas.
+pub(super) fn items(list: &str) -> Vec<&str> {
+    split_list(list).filter(|item| !item.is_empty()).collect()
+}

@@ -1,0 +1,178 @@
+//! Reads the files of `--from`, tells their forms apart, and makes the keys of one `mm2.properties`
+//! of them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::Value;
+use truemirror_config::{Properties, decode, read_limited, refuse_pipe};
+
+use super::converted::Converted;
+use super::documents::Found;
+use super::file::File;
+use super::left_out::{DAMAGED, MEND_LINE, is_plausible_key};
+use super::strimzi::Login;
+use super::{json, yaml};
+use crate::init::arguments::InitArgs;
+use crate::init::notes::Notes;
+
+/// The most bytes that are read of a file of MirrorMaker 2.
+const MAX_FILE_BYTES: usize = 1 << 20;
+
+const CLASS: &str = "connector.class";
+
+/// The content of all files.
+pub(in crate::init) struct Input {
+    pub(in crate::init) file: File,
+    /// The keys as the text of a properties file, if they were made of connectors.
+    pub(in crate::init) converted: Option<String>,
+    /// The clusters whose secrets are in Kubernetes.
+    pub(in crate::init) logins: Vec<Login>,
+}
+
+/// The content of one file.
+enum Content {
+    /// For `connect-mirror-maker.sh`.
+    Dedicated(Box<Properties>),
+    Documents(Vec<Value>),
+}
+
+/// The error begins with the file that has the fault.
+pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input, String> {
+    let mut found = Found::default();
+    for path in &args.from {
+        let name = path.display();
+        let in_file = |reason: String| format!("{name}: {reason}");
+        let bytes = refuse_pipe(path)
+            .and_then(|()| read_limited(path, MAX_FILE_BYTES))
+            .map_err(|error| format!("{name} cannot be read: {error}"))?;
+
+        match parse(path, &bytes, notes).map_err(in_file)? {
+            Content::Documents(documents) => {
+                for document in documents {
+                    found.add(document, path, notes).map_err(in_file)?;
+                }
+            }
+            Content::Dedicated(properties) if args.from.len() == 1 => {
+                return Ok(Input {
+                    file: File::new(&properties),
+                    converted: None,
+                    logins: Vec::new(),
+                });
+            }
+            Content::Dedicated(_) => {
+                return Err(format!(
+                    "{name}: it has no {CLASS}, and only connectors can be joined; an \
+                     mm2.properties must be the only --from"
+                ));
+            }
+        }
+    }
+
+    join(found, notes).map_err(|reason| format!("{}: {reason}", args.imported_files()))
+}
+
+fn join(found: Found, notes: &mut Notes) -> Result<Input, String> {
+    let converted = Converted::new(&found.connectors, notes)?;
+    let text = converted.properties();
+    let properties = Properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+
+    let mut logins: BTreeMap<String, Login> = BTreeMap::new();
+    for login in found.logins {
+        if let Some(earlier) = logins.get(&login.alias)
+            && (earlier.keys != login.keys || earlier.secrets != login.secrets)
+        {
+            let subject = format!("tls and authentication of {}", login.alias);
+            notes.warn(
+                &subject,
+                "the cluster has them twice, and only the later ones count",
+            );
+        }
+        logins.insert(login.alias.clone(), login);
+    }
+
+    Ok(Input {
+        file: File::of_connectors(&properties, &converted.disputed),
+        converted: Some(text),
+        logins: logins.into_values().collect(),
+    })
+}
+
+fn parse(path: &Path, bytes: &[u8], notes: &mut Notes) -> Result<Content, String> {
+    let decoded = decode(bytes);
+    let text = decoded
+        .clone()
+        .unwrap_or_else(|_| String::from_utf8_lossy(bytes));
+    if text.trim().is_empty() {
+        return Err("it is empty".to_owned());
+    }
+
+    // Almost any text is valid as properties, so only their keys tell them from a damaged document.
+    let properties = Properties::parse(bytes);
+    let has_key = |key: &str| {
+        properties
+            .as_ref()
+            .is_ok_and(|file| file.get(key).is_some())
+    };
+    let has_extension = |wanted: &str| path.extension().is_some_and(|end| end == wanted);
+    let opens_json = |text: &str| text.trim_start().starts_with(['{', '[']);
+    let opens_resource = |line: &str| {
+        let line = line.trim_start_matches([' ', '\t', '-']);
+        line.starts_with("apiVersion:") || line.starts_with("kind:")
+    };
+
+    let is_yaml = text.lines().any(opens_resource)
+        || (!has_key("clusters") && (has_extension("yaml") || has_extension("yml")));
+    let has_json = text.lines().any(opens_json) || text.contains("\"connector.class\"");
+    let is_damaged_json = has_json && !is_yaml && !has_key("clusters") && !has_key(CLASS);
+
+    if opens_json(&text) || is_damaged_json {
+        json::parse(&decoded?, notes).map(Content::Documents)
+    } else if is_yaml {
+        yaml::parse(&decoded?).map(Content::Documents)
+    } else {
+        content_of_properties(path, properties.map_err(|error| error.to_string())?, notes)
+    }
+}
+
+fn content_of_properties(
+    path: &Path,
+    properties: Properties,
+    notes: &mut Notes,
+) -> Result<Content, String> {
+    let is_connector = properties.get(CLASS).is_some() && properties.get("clusters").is_none();
+    let place = |line: usize| format!("line {line} of {}", path.display());
+
+    for (key, line) in properties.replaced() {
+        if is_connector && (key == CLASS || key == "name") {
+            return Err(format!(
+                "it has {key} twice, but a properties file holds one connector: give each its own \
+                 file and its own --from"
+            ));
+        }
+        let shown = if is_plausible_key(key) {
+            key
+        } else {
+            "the key"
+        };
+        let subject = format!("{shown} in {}", place(*line));
+        notes.warn(
+            &subject,
+            "a later line has the same key, and only its value counts",
+        );
+    }
+    if !is_connector {
+        return Ok(Content::Dedicated(Box::new(properties)));
+    }
+
+    // For connect-standalone.sh, with the same keys as the JSON of a connector.
+    let mut config = serde_json::Map::new();
+    for (key, value) in properties.iter() {
+        if is_plausible_key(key) {
+            config.insert(key.to_owned(), value.into());
+        } else if let Some(line) = properties.line_of(key) {
+            notes.warn(&format!("{} {DAMAGED}", place(line)), MEND_LINE);
+        }
+    }
+    Ok(Content::Documents(vec![config.into()]))
+}

@@ -1,0 +1,132 @@
+//! Says why truemirror does not take a key of MirrorMaker 2, and whether that matters. A key is
+//! harmless only if this file says so.
+
+use truemirror_config::is_security_key;
+
+use crate::init::notes::Weight::{self, Harmless, Warning};
+
+pub(super) const NO_CONNECT: &str = "truemirror needs no Kafka Connect";
+pub(super) const NO_HEARTBEATS: &str = "truemirror describe and the metrics show the lag";
+pub(super) const OVERRIDDEN: &str = "another key for the same setting wins";
+const SAME_BYTES: &str = "truemirror copies the bytes of each record";
+
+const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
+
+#[derive(Clone, Copy)]
+pub(super) struct Reason {
+    pub(super) weight: Weight,
+    pub(super) text: &'static str,
+}
+
+const fn warning(text: &'static str) -> Reason {
+    Reason {
+        weight: Warning,
+        text,
+    }
+}
+
+const fn harmless(text: &'static str) -> Reason {
+    Reason {
+        weight: Harmless,
+        text,
+    }
+}
+
+/// Words of keys, and the reason for a key that has one of them. The first match counts.
+const REASONS: [(&[&str], Reason); 12] = [
+    (
+        &["transforms", "predicates", "interceptor.classes"],
+        warning(
+            "transforms and interceptors no longer run: a field that they mask or remove will \
+             arrive unmasked, a record that they drop will arrive, and no topic is renamed. \
+             Exclude the topics that must not be copied as they are",
+        ),
+    ),
+    (&["converter"], harmless(SAME_BYTES)),
+    (
+        &["security.protocol", "sasl", "ssl"],
+        warning(
+            "truemirror reads the security of a cluster only from keys with its alias in front, \
+             such as ALIAS.security.protocol, or source.cluster.security.protocol in a connector",
+        ),
+    ),
+    (
+        &["bootstrap.servers"],
+        warning("truemirror has one list of addresses for each cluster; check bootstrap_servers"),
+    ),
+    (
+        &["filter.class"],
+        warning("truemirror runs no Java class; check include and exclude"),
+    ),
+    (&["class"], warning("truemirror runs no Java class")),
+    (
+        &["auto.offset.reset"],
+        warning(
+            "this is not the key with which MirrorMaker 2 reads the source; to leave out old \
+             records, set mirror.topics.start",
+        ),
+    ),
+    (
+        &["checkpoints", "offset-syncs", "offset.lag.max"],
+        harmless("offsets are identical, so nothing translates them"),
+    ),
+    (&["heartbeats"], harmless(NO_HEARTBEATS)),
+    (
+        &["exactly.once", "isolation.level", "idempotence"],
+        harmless("truemirror always copies committed records, exactly once"),
+    ),
+    (
+        &[
+            "tasks.max",
+            "task",
+            "worker",
+            "storage",
+            "offset.flush",
+            "dedicated.mode",
+            "rest",
+            "listeners",
+            "plugin",
+            "group.id",
+            "errors.log",
+            "config.providers",
+        ],
+        harmless(NO_CONNECT),
+    ),
+    (
+        &[
+            "producer",
+            "consumer",
+            "admin",
+            "client.id",
+            "timeout.ms",
+            "backoff",
+            "refresh.groups.interval.seconds",
+            "sync.topic.acls.interval.seconds",
+            "sync.topic.configs.interval.seconds",
+        ],
+        harmless("truemirror has its own client and intervals; its configuration tunes them"),
+    ),
+];
+
+/// `name` is the key without its flow or alias. `value` is `None` if it is not known.
+pub(super) fn reason(name: &str, value: Option<&str>) -> Reason {
+    let dotted = format!(".{name}.");
+    let has = |word: &&str| dotted.contains(&format!(".{word}."));
+    let keeps_bytes = value.is_some_and(|class| class.ends_with("ByteArrayConverter"));
+
+    if name == "name" {
+        harmless(NO_CONNECT)
+    } else if name.ends_with(".converter") && !keeps_bytes {
+        warning("this converter no longer runs: consumers will get the bytes that the source has")
+    } else if let Some((_, reason)) = REASONS.iter().find(|(words, _)| words.iter().any(has)) {
+        *reason
+    } else {
+        warning("no equivalent; check the spelling, and whether you depend on it")
+    }
+}
+
+/// True if the security table reads this key behind the alias of a cluster.
+pub(super) fn is_security_of_cluster(name: &str) -> bool {
+    let of_client = CLIENTS.iter().find_map(|client| name.strip_prefix(client));
+    is_security_key(of_client.unwrap_or(name))
+}

@@ -1,0 +1,71 @@
+//! What `init` tells about the settings of MirrorMaker 2 that it does not take as they are. Must
+//! not know a setting.
+
+/// Whether the operator has to read a note.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Weight {
+    /// Applications may get something else than before.
+    Warning,
+    Harmless,
+}
+
+#[derive(Debug)]
+struct Note {
+    weight: Weight,
+    /// Keys, lines or connectors.
+    subjects: Vec<String>,
+    reason: String,
+}
+
+/// One note for each reason.
+#[derive(Debug, Default)]
+pub(super) struct Notes(Vec<Note>);
+
+impl Notes {
+    pub(super) fn warn(&mut self, subject: &str, reason: &str) {
+        self.add(Weight::Warning, subject, reason);
+    }
+
+    pub(super) fn mention(&mut self, subject: &str, reason: &str) {
+        self.add(Weight::Harmless, subject, reason);
+    }
+
+    pub(super) fn add(&mut self, weight: Weight, subject: &str, reason: &str) {
+        let mut notes = self.0.iter_mut();
+        match notes.find(|note| note.weight == weight && note.reason == reason) {
+            Some(note) => note.subjects.push(subject.to_owned()),
+            None => self.0.push(Note {
+                weight,
+                subjects: vec![subject.to_owned()],
+                reason: reason.to_owned(),
+            }),
+        }
+    }
+
+    /// The warnings, and then the harmless notes. `files` names the input.
+    pub(super) fn text(&self, files: &str) -> String {
+        let warnings = format!("WARNING: truemirror will act differently from {files}");
+        self.section(Weight::Warning, &warnings)
+            + &self.section(Weight::Harmless, "not taken or different, but harmless")
+    }
+
+    fn section(&self, weight: Weight, heading: &str) -> String {
+        let notes = self.0.iter().filter(|note| note.weight == weight);
+        let lines: Vec<String> = notes.map(Note::line).collect();
+        if lines.is_empty() {
+            return String::new();
+        }
+        format!("{heading}:\n  {}\n\n", lines.join("\n  "))
+    }
+}
+
+impl Note {
+    fn line(&self) -> String {
+        let mut subjects = self.subjects.clone();
+        subjects.sort_unstable();
+        subjects.dedup();
+
+        // The text of a file must not control the terminal.
+        format!("{}: {}", subjects.join(", "), self.reason).replace(char::is_control, "?")
+    }
+}
