@@ -67,7 +67,9 @@ impl Partition {
                 false => Entry::Batch,
             });
             let log: Vec<_> = entries.collect();
-            (log == wanted).then_some(()).ok_or(format!("{log:?}"))
+            (log == wanted)
+                .then_some(())
+                .ok_or_else(|| format!("{log:?}"))
         })
         .await;
     }
