@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-const LARGEST_BYTES: usize = 1 << 20;
+const LARGEST_BYTES: u64 = 1 << 20;
 
 /// After this time the next KDC gets the message too, as with MIT's library.
 const NEXT_KDC_DELAY: Duration = Duration::from_secs(1);
@@ -106,13 +106,17 @@ impl Kdcs {
             .write_all(&[&length.to_be_bytes(), message].concat())
             .await?;
 
-        let length = usize::try_from(stream.read_u32().await?).unwrap_or(usize::MAX);
+        let length = u64::from(stream.read_u32().await?);
         if length > LARGEST_BYTES {
             return Err(io::Error::other("it is no KDC"));
         }
 
-        let mut response = vec![0; length];
-        stream.read_exact(&mut response).await?;
+        let mut response = Vec::new();
+        let mut announced = stream.take(length);
+        announced.read_to_end(&mut response).await?;
+        if announced.limit() > 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         if (self.is_out_of_service)(&response) {
             return Err(io::Error::other("it is out of service"));
         }
