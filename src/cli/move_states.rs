@@ -83,7 +83,8 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
 fn destination_cluster(config: &Config) -> Result<Cluster> {
     let destination = &config.destination;
     let request_timeout = destination.connection.request_timeout;
-    let secured = Secured::for_command(&destination.security, "destination", request_timeout);
+    let secured = Secured::for_command(&destination.security, "destination", request_timeout)
+        .with_label(destination.name.as_deref(), &destination.security);
     let options = ClusterOptions::configured(
         Side::Destination,
         &destination.bootstrap_servers,

@@ -69,6 +69,7 @@ pub fn only<'c>(config: &'c Config, name: Option<&str>) -> Result<&'c Mirror, No
 #[derive(Clone, Copy)]
 pub struct Endpoint<'c> {
     pub side: Side,
+    pub name: Option<&'c str>,
     pub servers: &'c [Address],
     pub security: &'c Security,
     pub connection: &'c Connection,
@@ -79,6 +80,7 @@ impl<'c> Endpoint<'c> {
     pub fn destination(config: &'c Config) -> Self {
         Self {
             side: Side::Destination,
+            name: config.destination.name.as_deref(),
             prefix: None,
             servers: &config.destination.bootstrap_servers,
             security: &config.destination.security,
@@ -89,6 +91,7 @@ impl<'c> Endpoint<'c> {
     pub fn source(config: &'c Config, mirror: &'c Mirror) -> Self {
         Self {
             side: Side::Source,
+            name: mirror.source.name.as_deref(),
             prefix: Some(&mirror.topics.filter.prefix),
             servers: &mirror.source.bootstrap_servers,
             security: &mirror.source.security,
@@ -104,6 +107,7 @@ impl<'c> Endpoint<'c> {
     pub fn secured(self) -> Secured {
         let timeout = self.connection.connect_timeout;
         Secured::for_command(self.security, &self.side.to_string(), timeout)
+            .with_label(self.name, self.security)
             .with_prefix(&self.prefix.cloned().unwrap_or_default())
     }
 

@@ -19,7 +19,7 @@ pub use self::certificate::CertificateFacts;
 pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
 pub use self::secret::{Secret, SecretError, read_secret};
 pub use self::store::{Store, store_kind};
-pub use self::tls::{CertificateCallback, TlsClient, TlsServer, UnusablePart};
+pub use self::tls::{CertificateCallback, TlsClient, TlsServer, UnusablePart, client_files};
 pub use self::tls_error::TlsError;
 pub use self::users::{Role, Roles, User, Users, UsersError};
 pub use self::watched::{FileError, Watched};

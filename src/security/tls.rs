@@ -36,9 +36,7 @@ pub struct TlsClient {
 impl TlsClient {
     /// `whose` names the connections in the log. Reads no file before the first connection.
     pub fn new(whose: &str, tls: &ClientTls, on_read: CertificateCallback) -> Self {
-        let mut files: Vec<PathBuf> = tls.ca_file.iter().flat_map(Location::files).collect();
-        files.extend(tls.identity.iter().flat_map(identity_files));
-
+        let files = client_files(tls);
         let shows_certificate = tls.identity.is_some();
         let tls = tls.clone();
         let what = format!("certificates for connections to {whose}");
@@ -169,6 +167,13 @@ impl UnusablePart {
             _ => Self::Authorities,
         }
     }
+}
+
+/// The files that a client with these settings reads.
+pub fn client_files(tls: &ClientTls) -> Vec<PathBuf> {
+    let mut files: Vec<PathBuf> = tls.ca_file.iter().flat_map(Location::files).collect();
+    files.extend(tls.identity.iter().flat_map(identity_files));
+    files
 }
 
 fn identity_files(identity: &Identity) -> Vec<PathBuf> {

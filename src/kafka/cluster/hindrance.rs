@@ -27,7 +27,7 @@ impl ClusterError {
     /// True if a broker has answered, and only the login has failed.
     #[doc(hidden)]
     pub fn is_login_failure(&self) -> bool {
-        matches!(self, Self::Connect { source, .. } if is_login_failure(source))
+        matches!(self.kind(), Self::Connect { source, .. } if is_login_failure(source))
     }
 }
 

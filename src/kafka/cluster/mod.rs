@@ -2,6 +2,7 @@
 //! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
 pub mod contact;
+mod error;
 mod finished_ranges;
 pub mod hindrance;
 pub mod leaders;
@@ -23,11 +24,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use truemirror_config as config;
+use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
 
+pub use crate::cluster::error::ClusterError;
 use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
 pub use crate::cluster::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
@@ -113,6 +116,43 @@ impl ClusterOptions {
             ..Self::new(side, servers.iter().map(Address::to_string).collect())
         }
     }
+
+    /// The cluster in a sentence: its name, or else "the source" or "the destination".
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
+        let label = self.secured.label.as_ref();
+        let name = label.and_then(|label| label.name.as_deref());
+        name.unwrap_or(UNNAMED_CLUSTERS[self.side])
+    }
+
+    /// The error of the cluster for a connection that has failed.
+    #[doc(hidden)]
+    pub fn connect_error(&self, source: ConnectError) -> ClusterError {
+        let side = self.side;
+        self.labelled(ClusterError::Connect { side, source })
+    }
+
+    fn labelled(&self, error: ClusterError) -> ClusterError {
+        match &self.secured.label {
+            Some(label) => ClusterError::Labelled {
+                label: Arc::clone(label),
+                error: Box::new(error),
+            },
+            None => error,
+        }
+    }
+}
+
+/// A process has many handles on one cluster, and only the first of them logs its contact.
+fn log_first_contact(options: &ClusterOptions, cluster_id: &Arc<str>, connection: &Connection) {
+    static CONTACTED: Mutex<BTreeSet<Arc<str>>> = Mutex::new(BTreeSet::new());
+
+    let mut contacted = CONTACTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if contacted.insert(Arc::clone(cluster_id)) {
+        let side = options.side;
+        let cluster = options.name();
+        info!(cluster, %side, %cluster_id, peer = connection.peer(), "first contact");
+    }
 }
 
 /// Which topics a refresh asks for.
@@ -122,56 +162,6 @@ pub enum Topics {
     All,
     /// The named topics. An empty list asks for the brokers only.
     Named(Vec<Arc<str>>),
-}
-
-/// Why a refresh failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ClusterError {
-    /// No broker can be reached.
-    #[error("cannot reach the {side} cluster")]
-    Connect {
-        /// The role of the cluster.
-        side: Side,
-        /// The cause.
-        #[source]
-        source: ConnectError,
-    },
-    /// The broker did not answer.
-    #[error("the {side} cluster did not answer Metadata")]
-    Request {
-        /// The role of the cluster.
-        side: Side,
-        /// The cause.
-        #[source]
-        source: RequestError,
-    },
-    /// The cluster closes every connection at its first request. A listener that asks for a login
-    /// does this (Kafka's `SaslServerAuthenticator`).
-    #[error(
-        "the {side} cluster closes connections at their first request: its listener probably asks \
-         for a login, set protocol to SASL_PLAINTEXT or SASL_SSL, or use the port of a listener \
-         without SASL"
-    )]
-    ClosedAtOnce {
-        /// The role of the cluster.
-        side: Side,
-        /// The error of the last request.
-        #[source]
-        source: RequestError,
-    },
-    /// A broker of another cluster answers at an address of this one. Its response was not used.
-    #[error("{address} belongs to cluster {found}, but the {side} cluster is {expected}")]
-    AnotherCluster {
-        /// The role of the cluster.
-        side: Side,
-        /// The cluster id of the first response.
-        expected: Arc<str>,
-        /// The cluster id of this response; "none" if it has none.
-        found: Arc<str>,
-        /// The address of the broker that answered.
-        address: Arc<str>,
-    },
 }
 
 /// What all handles on a cluster and its background refresh share.
@@ -299,6 +289,12 @@ impl Cluster {
         self.inner.options.side
     }
 
+    /// See [`ClusterOptions::name`].
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
+        self.inner.options.name()
+    }
+
     /// True while another cluster answers at the addresses of this one.
     #[doc(hidden)]
     pub fn is_replaced(&self) -> bool {
@@ -364,9 +360,8 @@ impl Cluster {
             return Ok(connection);
         }
 
-        let side = self.side();
         let connection = self.inner.any(lane).await;
-        connection.map_err(|source| ClusterError::Connect { side, source })
+        connection.map_err(|source| self.options().connect_error(source))
     }
 
     /// Asks a broker for metadata now, and passes the response on to [`Cluster::watch`].
@@ -542,9 +537,15 @@ impl ClusterState {
                     debug!(%side, peer = connection.peer(), %error, "metadata asked again");
                 }
                 Err(source) if self.wants_login(&source) => {
-                    return Err(ClusterError::ClosedAtOnce { side, source });
+                    return Err(self
+                        .options
+                        .labelled(ClusterError::ClosedAtOnce { side, source }));
                 }
-                Err(source) => return Err(ClusterError::Request { side, source }),
+                Err(source) => {
+                    return Err(self
+                        .options
+                        .labelled(ClusterError::Request { side, source }));
+                }
             }
         }
     }
@@ -579,16 +580,11 @@ impl ClusterState {
 
     /// Notes if the last address that was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
-        if let ConnectError::Nobody {
-            last: Some(last), ..
-        } = &source
-            && let ConnectError::AnotherCluster { .. } = **last
-        {
+        if let ConnectError::AnotherCluster { .. } = source.decisive() {
             self.is_replaced.store(true, Ordering::Relaxed);
         }
 
-        let side = self.options.side;
-        ClusterError::Connect { side, source }
+        self.options.connect_error(source)
     }
 
     /// True if the broker probably asks for a login: it closed the connection, we have no login,
@@ -607,8 +603,7 @@ impl ClusterState {
         let received = metadata.cluster_id.as_ref();
         if let Some(cluster_id) = received {
             self.cluster_id.get_or_init(|| {
-                let side = self.options.side;
-                info!(%side, %cluster_id, peer = connection.peer(), "first contact");
+                log_first_contact(&self.options, cluster_id, connection);
                 Arc::clone(cluster_id)
             });
         }
@@ -622,12 +617,12 @@ impl ClusterState {
 
         // The connection leads to another cluster, so nothing more is sent on it.
         connection.close();
-        Err(ClusterError::AnotherCluster {
+        Err(self.options.labelled(ClusterError::AnotherCluster {
             side: self.options.side,
             expected: Arc::clone(expected),
             found: received.map_or_else(|| "none".into(), Arc::clone),
             address: connection.peer().into(),
-        })
+        }))
     }
 
     fn absorb(&self, metadata: &Metadata, is_for_all_topics: bool) {

@@ -19,6 +19,8 @@ pub const PREFIXED: [&str; 2] = ["--resource-pattern-type", "prefixed"];
 #[derive(Clone, Debug)]
 pub struct Tools {
     side: Side,
+    /// See [`ClusterOptions::name`].
+    name: String,
     server: String,
     /// The client settings of the cluster's administrator, if connections need TLS or a login.
     admin_file: Option<String>,
@@ -50,12 +52,13 @@ impl Tools {
         let server = server.cloned().unwrap_or_default();
         // Not named after the side: on the way back, the password of one cluster would go to the
         // other.
-        let name = server.replace(['[', ']'], "").replace(':', "-");
+        let stem = server.replace(['[', ']'], "").replace(':', "-");
         let is_secured = !options.secured.is_plaintext();
         Self {
             side: options.side,
+            name: options.name().to_owned(),
             server,
-            admin_file: is_secured.then(|| format!("admin-{name}.properties")),
+            admin_file: is_secured.then(|| format!("admin-{stem}.properties")),
             login: options.secured.clone(),
             principal: None,
         }
@@ -83,6 +86,10 @@ impl Tools {
 
     pub const fn side(&self) -> Side {
         self.side
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     pub fn server(&self) -> &str {
@@ -175,7 +182,7 @@ impl Tools {
     /// The end of a message about a missing right.
     pub fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
         let command = self.grant(operations, resources);
-        format!("grant it at the {}: {command}", self.side)
+        format!("grant it at {}: {command}", self.name)
     }
 
     /// The command about the configs of a topic. `action` is `--describe` or `--alter`.

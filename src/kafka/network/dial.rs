@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use truemirror_config::{CloudProvider, Oauth, Sasl, ToSecurity, TokenOrigin};
+use truemirror_config::{CloudProvider, Oauth, Sasl, Security, ToSecurity, TokenOrigin};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
@@ -15,6 +15,7 @@ use crate::network::connect::{
     Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector,
 };
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
+use crate::network::label::Label;
 use crate::network::login::held_up::HeldUpLogin;
 use crate::network::login::{Login, log_in};
 use crate::network::read_ahead::ReadAhead;
@@ -36,6 +37,8 @@ pub struct Secured {
     has_iam: bool,
     /// The view belongs to a cluster, but the released `ClusterOptions` cannot get another field.
     pub(crate) view: Arc<View>,
+    /// It is here for the same reason. `None` if the configuration has no words for the cluster.
+    pub(crate) label: Option<Arc<Label>>,
 }
 
 impl Secured {
@@ -54,6 +57,7 @@ impl Secured {
         Self {
             principal: Some(security.principal().into()),
             view: Arc::default(),
+            label: None,
             has_iam: matches!(
                 sasl,
                 Some(Sasl::OauthBearer(Oauth {
@@ -77,6 +81,16 @@ impl Secured {
     pub fn with_prefix(self, prefix: &TopicPrefix) -> Self {
         Self {
             view: Arc::new(View::new(prefix.clone())),
+            ..self
+        }
+    }
+
+    /// The same, and errors of the cluster have its name and the files of `security`.
+    #[doc(hidden)]
+    pub fn with_label(self, name: Option<&str>, security: &Security) -> Self {
+        let label = Label::new(name, security);
+        Self {
+            label: (label != Label::default()).then(|| Arc::new(label)),
             ..self
         }
     }

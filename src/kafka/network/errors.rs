@@ -274,7 +274,7 @@ pub enum ConnectError {
         id: BrokerId,
     },
     /// None of the known brokers and bootstrap servers could be reached.
-    #[error("none of {tried} brokers and bootstrap servers could be reached")]
+    #[error("no connection to any broker")]
     Nobody {
         /// The number of addresses that were tried.
         tried: usize,
@@ -287,12 +287,24 @@ pub enum ConnectError {
     Closed,
 }
 
+impl ConnectError {
+    /// The error of the one address that stands for all that were tried.
+    #[doc(hidden)]
+    pub fn decisive(&self) -> &Self {
+        match self {
+            Self::Nobody {
+                last: Some(last), ..
+            } => last.decisive(),
+            error => error,
+        }
+    }
+}
+
 /// True if the host has refused the connection. An unreachable network, or a process without free
 /// descriptors, says nothing about the broker.
 pub fn is_connection_refused(error: &ConnectError) -> bool {
-    match error {
+    match error.decisive() {
         ConnectError::Tcp { source, .. } => source.kind() == io::ErrorKind::ConnectionRefused,
-        ConnectError::Nobody { last, .. } => last.as_deref().is_some_and(is_connection_refused),
         _ => false,
     }
 }
@@ -300,11 +312,22 @@ pub fn is_connection_refused(error: &ConnectError) -> bool {
 /// True if a broker has named its versions, and the login has then failed for another reason than
 /// the broker's silence.
 pub fn is_login_failure(error: &ConnectError) -> bool {
-    match error {
+    match error.decisive() {
         ConnectError::Login { source, .. } => !source.is_unanswered(),
-        ConnectError::Nobody { last, .. } => last.as_deref().is_some_and(is_login_failure),
         _ => false,
     }
+}
+
+/// True if a server has answered the TLS handshake, and one side has refused the other. Other
+/// faults of TLS can be those of a proxy in front of a dead cluster.
+pub fn is_certificate_failure(error: &ConnectError) -> bool {
+    matches!(
+        error.decisive(),
+        ConnectError::Tls {
+            source: TlsError::Certificate { .. } | TlsError::Refused { .. },
+            ..
+        }
+    )
 }
 
 /// Why a login failed.

@@ -7,6 +7,7 @@ pub mod connection;
 pub mod dial;
 mod driver;
 pub mod errors;
+pub mod label;
 pub mod login;
 pub mod peer;
 pub(crate) mod pool;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{Config, Location, Sasl, SecretSource, Security, TokenOrigin};
+use truemirror_config::{Config, Security};
+use truemirror_kafka::network::login::local_faults::local_files;
 
 use super::DESTINATION;
 
@@ -53,7 +54,7 @@ pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
         files.extend(files_in_value("", &toml::Value::Table(tables)));
     }
     for client in clients(config) {
-        files.extend(files_of_client(client.security));
+        files.extend(local_files(client.security));
     }
     files
 }
@@ -70,41 +71,5 @@ fn files_in_value(key: &str, value: &toml::Value) -> Vec<PathBuf> {
             .flat_map(|(key, item)| files_in_value(key, item))
             .collect(),
         _ => Vec::new(),
-    }
-}
-
-fn files_of_client(security: &Security) -> Vec<PathBuf> {
-    let mut files = security
-        .sasl
-        .as_ref()
-        .map(files_of_login)
-        .unwrap_or_default();
-    let Some(tls) = &security.tls else {
-        return files;
-    };
-
-    files.extend(tls.ca_file.iter().flat_map(Location::files));
-    if let Some(identity) = &tls.identity {
-        files.extend(identity.cert_file.files());
-        files.extend(identity.key_file.files());
-        files.extend(identity.key_password.iter().flat_map(SecretSource::files));
-    }
-    files
-}
-
-fn files_of_login(sasl: &Sasl) -> Vec<PathBuf> {
-    match sasl {
-        Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {
-            login.password.files()
-        }
-        Sasl::Kerberos(login) => vec![login.keytab.file.clone()],
-        Sasl::OauthBearer(oauth) => match &oauth.token {
-            TokenOrigin::Endpoint(client) => {
-                let authorities = client.ca_file.iter().flat_map(Location::files);
-                authorities.chain(client.client_secret.files()).collect()
-            }
-            TokenOrigin::File(path) => vec![path.clone()],
-            TokenOrigin::Command(_) | TokenOrigin::Cloud(_) => Vec::new(),
-        },
     }
 }

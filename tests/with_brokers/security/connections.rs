@@ -516,8 +516,9 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             source: sasl.bootstrap(),
             keys: login("SCRAM-SHA-512", "another"),
             said: &[
-                "no login at 127.0.0.1:",
-                "SCRAM-SHA-512 login as \"mirror\" was refused",
+                "the source answers at 127.0.0.1:",
+                "but refused the SCRAM-SHA-512 login of \"mirror\"",
+                "correct the password in /",
             ],
         },
         Wrong {

@@ -607,14 +607,14 @@ async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
             &*destination,
             &[][..],
             1,
-            "cannot reach the source cluster: ",
+            "cannot reach the source: ",
         ),
         (
             &*source,
             gone,
             &[],
             1,
-            "cannot reach the destination cluster: ",
+            "cannot reach the destination: ",
         ),
         (
             &source,

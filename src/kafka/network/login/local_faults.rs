@@ -1,13 +1,13 @@
-//! Reads the certificates and secrets of a client as its first connection would. Must not use the
-//! network, nor run a token command.
+//! Lists the certificates and secrets of a client, and reads them as its first connection would.
+//! Must not use the network, nor run a token command.
 
 use std::env;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use truemirror_config::{ClientTls, Sasl, SecretSource, Security, TokenOrigin};
-use truemirror_security::{FileError, TlsClient, read_secret};
+use truemirror_config::{ClientTls, KerberosLogin, Sasl, SecretSource, Security, TokenOrigin};
+use truemirror_security::{FileError, TlsClient, client_files, read_secret};
 
 /// The bits of a mode that let the owner, the group or others run a file.
 const EXECUTABLE: u32 = 0o111;
@@ -15,43 +15,69 @@ const EXECUTABLE: u32 = 0o111;
 /// Why no connection with these settings can succeed, whatever a server says. Blocks while the file
 /// system does.
 pub fn local_faults(security: &Security) -> Vec<FileError> {
-    let of_tls = security.tls.as_ref().and_then(tls_fault);
-    let of_login = security.sasl.as_ref().and_then(login_fault);
-    of_tls.into_iter().chain(of_login).collect()
+    inputs(security).iter().filter_map(Input::fault).collect()
 }
 
-fn tls_fault(tls: &ClientTls) -> Option<FileError> {
-    TlsClient::new("a server", tls, Arc::new(|_| {})).fault()
+/// The files that a connection with these settings reads.
+pub fn local_files(security: &Security) -> Vec<PathBuf> {
+    inputs(security).iter().flat_map(Input::files).collect()
 }
 
-fn login_fault(sasl: &Sasl) -> Option<FileError> {
-    match sasl {
-        Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {
-            secret_fault(&login.password)
+/// Something on this host that a connection needs.
+enum Input<'s> {
+    Tls(Box<ClientTls>),
+    Secret(SecretSource),
+    Keytab(&'s KerberosLogin),
+    Command(&'s [String]),
+}
+
+fn inputs(security: &Security) -> Vec<Input<'_>> {
+    let mut inputs = Vec::from_iter(security.tls.clone().map(Box::new).map(Input::Tls));
+
+    match &security.sasl {
+        None => {}
+        Some(Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login)) => {
+            inputs.push(Input::Secret(login.password.clone()));
         }
-        Sasl::OauthBearer(oauth) => token_fault(&oauth.token),
-        Sasl::Kerberos(login) => super::kerberos::files_fault(login).map(FileError::of),
+        Some(Sasl::Kerberos(login)) => inputs.push(Input::Keytab(login)),
+        Some(Sasl::OauthBearer(oauth)) => match &oauth.token {
+            TokenOrigin::Endpoint(client) => {
+                inputs.push(Input::Secret(client.client_secret.clone()));
+                if client.ca_file.is_some() {
+                    inputs.push(Input::Tls(Box::new(ClientTls {
+                        ca_file: client.ca_file.clone(),
+                        identity: None,
+                        verify_hostname: true,
+                    })));
+                }
+            }
+            TokenOrigin::File(path) => inputs.push(Input::Secret(SecretSource::File(path.clone()))),
+            TokenOrigin::Command(words) => inputs.push(Input::Command(words)),
+            // The credentials of a cloud may come from the network.
+            TokenOrigin::Cloud(_) => {}
+        },
     }
+    inputs
 }
 
-fn token_fault(origin: &TokenOrigin) -> Option<FileError> {
-    match origin {
-        TokenOrigin::Endpoint(client) => secret_fault(&client.client_secret).or_else(|| {
-            tls_fault(&ClientTls {
-                ca_file: Some(client.ca_file.clone()?),
-                identity: None,
-                verify_hostname: true,
-            })
-        }),
-        TokenOrigin::File(path) => secret_fault(&SecretSource::File(path.clone())),
-        TokenOrigin::Command(words) => program_fault(words.first()?),
-        // The credentials of a cloud may come from the network.
-        TokenOrigin::Cloud(_) => None,
+impl Input<'_> {
+    fn fault(&self) -> Option<FileError> {
+        match self {
+            Self::Tls(tls) => TlsClient::new("a server", tls, Arc::new(|_| {})).fault(),
+            Self::Secret(source) => Some(FileError::new(&read_secret(source).err()?)),
+            Self::Keytab(login) => super::kerberos::files_fault(login).map(FileError::of),
+            Self::Command(words) => program_fault(words.first()?),
+        }
     }
-}
 
-fn secret_fault(source: &SecretSource) -> Option<FileError> {
-    Some(FileError::new(&read_secret(source).err()?))
+    fn files(&self) -> Vec<PathBuf> {
+        match self {
+            Self::Tls(tls) => client_files(tls),
+            Self::Secret(source) => source.files(),
+            Self::Keytab(login) => vec![login.keytab.file.clone()],
+            Self::Command(_) => Vec::new(),
+        }
+    }
 }
 
 fn program_fault(program: &str) -> Option<FileError> {

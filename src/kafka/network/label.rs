@@ -1,0 +1,45 @@
+//! The words by which an operator knows a cluster: its name, and the places of our credentials.
+//! Must not read a secret.
+
+use truemirror_config::{Sasl, Security, TokenOrigin};
+
+/// The words of the configuration for the errors of one cluster.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Label {
+    pub(crate) name: Option<String>,
+    /// The place of the password or token that brokers get from us.
+    pub(crate) secret: Option<String>,
+    /// The place of the trusted authorities.
+    pub(crate) authorities: Option<String>,
+    /// The place of our certificate.
+    pub(crate) certificate: Option<String>,
+}
+
+impl Label {
+    pub(crate) fn new(name: Option<&str>, security: &Security) -> Self {
+        let tls = security.tls.as_ref();
+        let authorities = tls.and_then(|tls| tls.ca_file.as_ref());
+        let identity = tls.and_then(|tls| tls.identity.as_ref());
+
+        Self {
+            name: name.map(str::to_owned),
+            secret: security.sasl.as_ref().and_then(secret_place),
+            authorities: authorities.map(ToString::to_string),
+            certificate: identity.map(|identity| identity.cert_file.to_string()),
+        }
+    }
+}
+
+/// `None` if another service issues the secret, so that no file of ours is wrong.
+fn secret_place(sasl: &Sasl) -> Option<String> {
+    match sasl {
+        Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {
+            Some(login.password.to_string())
+        }
+        Sasl::OauthBearer(oauth) => match &oauth.token {
+            TokenOrigin::File(path) => Some(path.display().to_string()),
+            TokenOrigin::Endpoint(_) | TokenOrigin::Command(_) | TokenOrigin::Cloud(_) => None,
+        },
+        Sasl::Kerberos(_) => None,
+    }
+}
