@@ -94,29 +94,29 @@ impl Kind {
     ) {
         let check = self.check;
         let label = &mirror.name;
-        let side = connected.cluster.side();
+        let name = connected.name();
         let found = match found {
-            Ok(Some(found)) => format!("{side}: {found}"),
+            Ok(Some(found)) => format!("{name}: {found}"),
             Ok(None) => {
-                let found = format!("{side}: {}", self.unsupported);
+                let found = format!("{name}: {}", self.unsupported);
                 return report.warn(check, label, found, self.remedy);
             }
-            Err(error) => return report.refused(check, label, side, error),
+            Err(error) => return report.refused(check, label, connected, error),
         };
 
-        if side == Side::Destination {
+        if connected.cluster.side() == Side::Destination {
             match connected.rights().await {
                 Ok(rights) if lacks(rights, self.right) => {
                     let right = self.right.name;
                     let found = format!(
-                        "{side}: {right} on the cluster is missing, truemirror cannot {}",
+                        "{name}: {right} on the cluster is missing, truemirror cannot {}",
                         self.change
                     );
                     let remedy = Remedy::grant(&connected.tools, &[right], &["--cluster"]);
                     return report.fail(check, label, found, remedy);
                 }
                 Ok(_) => {}
-                Err(error) => return report.refused(check, label, side, error),
+                Err(error) => return report.refused(check, label, connected, error),
             }
         }
 

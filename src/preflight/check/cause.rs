@@ -1,4 +1,4 @@
-//! What a row of `check` has found, and the causes that several rows can share. Must not fold rows:
+//! The finding of a row of `check`, and the causes that several rows can share. Must not fold rows:
 //! `short` does.
 
 use std::mem::Discriminant;
@@ -57,8 +57,8 @@ pub(super) enum RowCause {
 pub(super) struct Observation {
     pub(super) text: String,
     pub(super) cause: Option<RowCause>,
-    /// The topic that the text is about; the first one if there are several.
-    pub(super) topic: Option<Arc<str>>,
+    /// The topic or server that the text is about; the first one if there are several.
+    pub(super) subject: Option<Arc<str>>,
 }
 
 impl RowCause {
@@ -67,14 +67,14 @@ impl RowCause {
         Observation {
             text,
             cause: Some(self),
-            topic: None,
+            subject: None,
         }
     }
 
     /// An observation of this cause at a topic.
     pub(super) fn at_topic(self, topic: &str, text: String) -> Observation {
         Observation {
-            topic: Some(topic.into()),
+            subject: Some(topic.into()),
             ..self.observed(text)
         }
     }
@@ -85,7 +85,7 @@ impl<T: Into<String>> From<T> for Observation {
         Self {
             text: text.into(),
             cause: None,
-            topic: None,
+            subject: None,
         }
     }
 }

@@ -19,6 +19,7 @@ use truemirror_kafka::cluster::cluster_id_of;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
 use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::errors::{is_certificate_failure, is_login_failure};
 use truemirror_wire::api::delete_records::DeleteRecordsRequest;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::api::groups::{
@@ -33,7 +34,7 @@ use truemirror_wire::schema::Request;
 use super::cause::{Observation, RowCause};
 use super::report::{CheckReport, some};
 use crate::mirrors::Endpoint;
-use crate::survey::{self, Connected};
+use crate::survey::{self, Connected, Remedy};
 
 /// An API that truemirror uses.
 struct Need {
@@ -101,34 +102,48 @@ pub(super) async fn connect(
     label: &str,
     report: &mut CheckReport,
 ) -> Option<Connected> {
+    let mut rows = CheckReport::default();
+    let connected = check_connections(endpoint, label, &mut rows).await;
+    report.add_titled(rows, "connection", endpoint.name.unwrap_or(label));
+    connected
+}
+
+async fn check_connections(
+    endpoint: Endpoint<'_>,
+    label: &str,
+    report: &mut CheckReport,
+) -> Option<Connected> {
     let side = endpoint.side;
     let servers = endpoint.servers;
-    let secured = endpoint.secured();
+    let options = endpoint.options();
     let probes = servers
         .iter()
-        .map(|server| probe(server, &secured, endpoint.connection));
+        .map(|server| probe(server, &options.secured, endpoint.connection));
     let outcomes = join_all(probes).await;
     let is_any_reachable = outcomes.iter().any(Result::is_ok);
 
     let check = format!("{side} bootstrap server");
     for (server, outcome) in servers.iter().zip(&outcomes) {
-        match outcome {
-            Ok(_) => report.ok(&check, label, server.to_string()),
-            // One reachable bootstrap server is enough.
-            Err(error) if is_any_reachable => {
-                report.warn(
-                    &check,
-                    label,
-                    unreachable_server(server, error),
-                    remedy(error),
-                );
-            }
-            Err(error) => report.fail(
-                &check,
-                label,
-                unreachable_server(server, error),
-                remedy(error),
-            ),
+        let Err(error) = outcome else {
+            report.ok(&check, label, server.to_string());
+            continue;
+        };
+
+        let found = |text| Observation {
+            text,
+            cause: Some(RowCause::Unreachable(discriminant(error))),
+            subject: Some(server.to_string().into()),
+        };
+        let remedy = Remedy {
+            is_in_finding: is_login_failure(error) || is_certificate_failure(error),
+            ..remedy(error).into()
+        };
+        // One reachable bootstrap server is enough.
+        if is_any_reachable {
+            report.warn(&check, label, found(chain(error).to_string()), remedy);
+        } else {
+            let error = options.connect_error(error.clone());
+            report.fail(&check, label, found(chain(&error).to_string()), remedy);
         }
     }
     if !is_any_reachable {
@@ -168,18 +183,6 @@ pub(super) async fn connect(
     check_brokers(&connected, &check, label, report);
     check_versions(&connected, label, report);
     Some(connected)
-}
-
-/// Why `server` cannot be reached. The text begins with its address.
-fn unreachable_server(server: &Address, error: &ConnectError) -> Observation {
-    let text = match error {
-        // The messages of these errors begin with the address.
-        ConnectError::Setup { .. }
-        | ConnectError::NoHandshake { .. }
-        | ConnectError::AnotherCluster { .. } => chain(error).to_string(),
-        _ => format!("{server}: {}", chain(error)),
-    };
-    RowCause::Unreachable(discriminant(error)).observed(text)
 }
 
 /// Connects to one address and returns the cluster id, if the broker gives it.
@@ -230,11 +233,11 @@ fn remedy(error: &ConnectError) -> &'static str {
         }
         ConnectError::Tls { .. } | ConnectError::NoHandshake { .. } => {
             "correct the protocol, the trusted authorities or the client certificate: in this \
-             side's security table, or security.protocol and ssl.* in its properties_file"
+             cluster's security table, or security.protocol and ssl.* in its properties_file"
         }
         ConnectError::AnotherCluster { .. } => "make every address lead to brokers of one cluster",
         ConnectError::Login { .. } => {
-            "correct the mechanism, the user or the secret: in this side's security table, or \
+            "correct the mechanism, the user or the secret: in this cluster's security table, or \
              sasl.* in its properties_file"
         }
         _ => "look at the broker's log",

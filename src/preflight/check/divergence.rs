@@ -76,9 +76,10 @@ async fn check_rescue_topics(
     }
 
     let found = format!(
-        "a right is missing for the rescue topics {}: a topic with records that only the \
-         destination has would stay FAILED",
-        some(&prefixes)
+        "a right is missing for the rescue topics {}: a topic with records that only \
+         {} has would stay FAILED",
+        some(&prefixes),
+        pair.destination.name()
     );
     let topics = prefixes
         .iter()

@@ -57,7 +57,7 @@ pub(super) async fn group(
             GROUP,
             DESTINATION,
             format!("{id}: broker {broker}: {}", chain(&error)),
-            "look at the destination broker's log",
+            destination.see_log(),
         ),
         None => report.ok(
             GROUP,

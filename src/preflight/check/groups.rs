@@ -67,12 +67,12 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
             }
             // Usually temporary: a coordinator moves or loads.
             Err(error) => {
-                let found = format!("source broker {broker}: {}", chain(&error));
+                let found = format!("broker {broker} of {}: {}", source.name(), chain(&error));
                 report.warn(
                     CHECK,
                     &pair.mirror.name,
                     RowCause::GroupRequestFailed.observed(found),
-                    "check again; if the error remains, look at the source broker's log",
+                    "check again; if the error remains, look at the broker's log",
                 );
             }
         }
@@ -98,9 +98,9 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
 
     let mut warn = |connected: &Connected, operations: &[&str], groups: &[Arc<str>]| {
         let found = format!(
-            "{} is missing at the {} for {}: truemirror does not copy their configs",
+            "{} is missing at {} for {}: truemirror does not copy their configs",
             operations.join(" or "),
-            connected.cluster.side(),
+            connected.name(),
             some(groups)
         );
         let command = connected.tools.grant_each(operations, "--group", groups);
@@ -124,10 +124,11 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     let timeout = destination.timeout;
     let Some(at_destination) = read_group_configs(cluster, &groups, timeout).await? else {
         let found = format!(
-            "the destination is older than Kafka 4.0: {} lose their configs",
+            "{} is older than Kafka 4.0: {} lose their configs",
+            destination.name(),
             some(&groups)
         );
-        report.warn(CONFIGS, label, found, "upgrade the destination");
+        report.warn(CONFIGS, label, found, "upgrade its brokers");
         return Ok(());
     };
 
@@ -227,9 +228,13 @@ async fn check_commit_right(
         let response = match response {
             Ok(response) => response,
             Err(error) => {
-                let found = format!("destination broker {broker}: {}", chain(&error));
+                let found = format!(
+                    "broker {broker} of {}: {}",
+                    destination.name(),
+                    chain(&error)
+                );
                 let found = RowCause::GroupRequestFailed.observed(found);
-                report.fail(CHECK, label, found, "look at the destination broker's log");
+                report.fail(CHECK, label, found, destination.see_log());
                 continue;
             }
         };

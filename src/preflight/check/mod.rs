@@ -1,5 +1,5 @@
-//! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not
-//! change a cluster, nor need the daemon.
+//! `truemirror check`: tests a configuration and prints findings and remedies. Must not change a
+//! cluster, nor need the daemon.
 
 mod account;
 mod acls_and_quotas;
@@ -15,6 +15,7 @@ mod literals;
 mod memory;
 mod moved_groups;
 mod named_files;
+mod next_step;
 mod offline;
 mod old_copies;
 mod ports;
@@ -45,6 +46,7 @@ use self::clusters::connect;
 pub use self::grants::{
     GrantFlags, GrantOptions, Grants, RIGHTS, Resource, Right, UnknownSide, When, grants,
 };
+use self::next_step::command_with_file;
 pub use self::offline::check_offline;
 use self::report::CheckReport;
 pub use self::report::Verdict;
@@ -75,6 +77,11 @@ impl Sites {
             file: Some(path.to_owned()),
         })
     }
+
+    /// The start of a command with this configuration; `None` if it is from no file.
+    fn command(&self, name: &str) -> Option<String> {
+        Some(command_with_file(name, self.file.as_deref()?))
+    }
 }
 
 /// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
@@ -85,32 +92,51 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let mut report = CheckReport::default();
     offline::check_process(config, sites.file.as_deref(), &mut report);
 
-    let mut reached = Box::pin(check_clusters(config, Site::Own, &mut report)).await;
+    let CheckedSite {
+        mut reached,
+        mut is_new,
+    } = Box::pin(check_clusters(config, Site::Own, &mut report)).await;
     // A pair has two clusters. If one of them is silent, the other site would repeat its rows.
     if reached.len() > 1
         && let Some(other) = &sites.other
     {
-        reached.extend(Box::pin(check_clusters(other, Site::Other, &mut report)).await);
+        let other = Box::pin(check_clusters(other, Site::Other, &mut report)).await;
+        reached.extend(other.reached);
+        is_new &= other.is_new;
     }
 
     let has_findings = report.has(Verdict::Warn) || report.has(Verdict::Fail);
     let options = GrantOptions::new(flags, sites.other.as_ref());
-    let scripts = grants::lacking(config, &options, &reached, has_findings).await;
+    let scripts = grants::lacking(sites, &options, &reached, has_findings).await;
     if sites.other.is_some() && !report.has(Verdict::Fail) {
         for script in &scripts {
             let found = format!(
-                "a drill, a switch or the way back lacks rights at {}: {}",
-                script.bootstrap_server,
-                report::some(&script.missing)
+                "a drill, a switch or a repair lacks rights at {}: {}",
+                script.cluster,
+                report::some(&script.missing.in_words())
             );
-            report.warn("rights", "all", found, "paste the commands below");
+            let remedy = Remedy {
+                grantee: script.grantee.clone(),
+                .."paste the commands below".into()
+            };
+            report.warn("rights", "all", found, remedy);
         }
     }
 
     for (_, connected) in &reached {
         connected.cluster.close().await;
     }
-    Findings::new(report, scripts)
+    Findings {
+        next_step: is_new.then(|| next_step::text(sites, &report)).flatten(),
+        ..Findings::new(report, scripts)
+    }
+}
+
+struct CheckedSite<'c> {
+    /// The clusters that respond.
+    reached: Vec<(Endpoint<'c>, Connected)>,
+    /// No process has recorded a mirror at the site.
+    is_new: bool,
 }
 
 /// The site whose configuration is checked. Only a host of the site itself reaches its controllers.
@@ -120,18 +146,22 @@ enum Site {
     Other,
 }
 
-/// Checks the clusters of one site, and returns the clusters that respond.
+/// Checks the clusters of one site.
 async fn check_clusters<'c>(
     config: &'c Config,
     site: Site,
     whole_report: &mut CheckReport,
-) -> Vec<(Endpoint<'c>, Connected)> {
+) -> CheckedSite<'c> {
     let mut report = CheckReport::default();
     let destination = connect(Endpoint::destination(config), DESTINATION, &mut report).await;
     let states = match &destination {
         Some(destination) => check_destination(config, site, destination, &mut report).await,
-        None => ReadModel::default(),
+        None => None,
     };
+    let is_new = states
+        .as_ref()
+        .is_some_and(|states| states.mirrors().is_empty());
+    let states = states.unwrap_or_default();
 
     // Up to here, all rows are about the destination.
     if let Some(name) = &config.destination.name {
@@ -159,6 +189,13 @@ async fn check_clusters<'c>(
             partitions.push(checked.partitions);
             reached.push((Endpoint::source(config, mirror), checked.source));
         }
+        if config.other_site.is_some() {
+            let names = config.cluster_names(mirror);
+            for row in &mut report.rows {
+                row.place
+                    .get_or_insert_with(|| format!("{} to {}", names.source, names.destination));
+            }
+        }
         rows.insert(place, report.rows);
     }
     report.rows.extend(rows.into_values().flatten());
@@ -166,16 +203,16 @@ async fn check_clusters<'c>(
 
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
     whole_report.rows.append(&mut report.rows);
-    reached
+    CheckedSite { reached, is_new }
 }
 
-/// Checks what all mirrors need of the destination, and returns the content of its state topic.
+/// Checks what all mirrors need of the destination, and returns its states if they can be read.
 async fn check_destination(
     config: &Config,
     site: Site,
     destination: &Connected,
     report: &mut CheckReport,
-) -> ReadModel {
+) -> Option<ReadModel> {
     broker_configs(config, destination, report).await;
     state::topic(&config.state, destination, report).await;
     state::markers(destination, report).await;
@@ -187,7 +224,7 @@ async fn check_destination(
     if site == Site::Own {
         takeover::check(&config.destination, destination, report).await;
     }
-    states.unwrap_or_default()
+    states.ok()
 }
 
 /// A mirror whose source responds.
@@ -278,7 +315,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
         let found = |text| Observation {
             text,
             cause: outcome.cloned().map(RowCause::Existing),
-            topic: Some(row.name.as_str().into()),
+            subject: Some(row.name.as_str().into()),
         };
 
         match row.action {
@@ -299,7 +336,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
                  topic",
             ),
             Action::Refused => report.fail(what, mirror, found(text), Remedy::in_finding()),
-            Action::Unknown => report.warn(what, mirror, found(text), "run truemirror plan"),
+            Action::Unknown => report.warn(what, mirror, found(text), "check again"),
             _ => report.ok(what, mirror, text),
         }
     }
@@ -318,20 +355,23 @@ fn check_cluster_id(
         return report.warn(
             CHECK,
             &mirror.name,
-            "the source has no cluster id",
+            format!("{} has no cluster id", source.name()),
             "nothing; truemirror cannot notice if the address leads to another cluster",
         );
     };
 
-    if destination
-        .and_then(id_of)
-        .is_some_and(|id| id == source_id)
+    if let Some(destination) = destination
+        && id_of(destination).is_some_and(|id| id == source_id)
     {
         return report.fail(
             CHECK,
             &mirror.name,
-            format!("source and destination are the same cluster, {source_id}"),
-            "correct bootstrap_servers of the source or of the destination",
+            format!(
+                "{} and {} are the same cluster, {source_id}",
+                source.name(),
+                destination.name()
+            ),
+            "correct bootstrap_servers of one of them",
         );
     }
 
@@ -339,7 +379,10 @@ fn check_cluster_id(
         Some(configured) if **configured != *source_id => report.fail(
             CHECK,
             &mirror.name,
-            format!("source is {source_id}, mirror.source.cluster_id is {configured}"),
+            format!(
+                "{} is {source_id}, mirror.source.cluster_id is {configured}",
+                source.name()
+            ),
             "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
         ),
         _ => report.ok(CHECK, &mirror.name, &*source_id),

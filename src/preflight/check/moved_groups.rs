@@ -25,16 +25,20 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
             "the repair takes the commits of these groups, and they skip no record: {}",
             abridged(&sentences, SHOWN_GROUPS)
         );
-        let remedy = "stop their consumers at the destination until the repair is over; truemirror \
-                      plan lists every group";
+        let remedy = format!(
+            "stop their consumers at {} until the repair is over; truemirror \
+             plan lists every group",
+            pair.destination.name()
+        );
         report.warn(CHECK, mirror, found, remedy);
     }
 
     let hidden = moved.hidden();
     if !hidden.is_empty() {
         let found = format!(
-            "Describe is missing at the destination for {}: if they read a topic that is repaired, \
-             they can skip records",
+            "Describe is missing at {} for {}: if they read a topic that is \
+             repaired, they can skip records",
+            pair.destination.name(),
             some(hidden)
         );
         let tools = &pair.destination.tools;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::access::authorizer::Acls;
-use truemirror_domain::side::Side;
 use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use truemirror_kafka::admin::acls::no_super_user;
 use truemirror_kafka::cluster::tools::quoted;
@@ -17,9 +16,6 @@ use super::report::{CheckReport, some};
 use crate::survey::{Pair, Remedy};
 
 const CHECK: &str = "read_only";
-
-const SUPER_USERS: &str = "add it to super.users on all destination brokers and controllers, or \
-                           set mirror.read_only = \"detect\"";
 
 /// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
 /// lock out.
@@ -36,24 +32,30 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
             return report.fail(
                 CHECK,
                 &mirror.name,
-                "the destination has no authorizer: truemirror cannot deny Write, it only detects \
-                 other writers",
-                "set authorizer.class.name on the destination brokers, or mirror.read_only = \
-                 \"detect\"",
+                format!(
+                    "{} has no authorizer: truemirror cannot deny Write, it only \
+                     detects other writers",
+                    destination.name()
+                ),
+                "set authorizer.class.name on its brokers, or mirror.read_only = \"detect\"",
             );
         }
-        Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
+        Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     };
 
     match destination.rights().await {
         Ok(rights) if lacks(rights, ALTER) => report.fail(
             CHECK,
             &mirror.name,
-            "Alter on the destination cluster is missing: truemirror cannot create or remove ACLs",
+            format!(
+                "Alter on the cluster is missing at {}: truemirror cannot create \
+                 or remove ACLs",
+                destination.name()
+            ),
             Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
         ),
         Ok(_) => {}
-        Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
+        Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     }
 
     if may_be_super_user(pair, report).await {
@@ -75,12 +77,17 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
                     "truemirror's principal is not a super user on broker {broker} ({message}). \
                      The ACL would also block truemirror, so truemirror does not create it"
                 );
-                report.fail(CHECK, &mirror.name, found, SUPER_USERS);
+                let remedy = format!(
+                    "add it to super.users on all brokers and controllers of {}, or \
+                     set mirror.read_only = \"detect\"",
+                    destination.name()
+                );
+                report.fail(CHECK, &mirror.name, found, remedy);
                 return false;
             }
             Err(error) => {
                 let error = destination.refused(&error, "Describe");
-                report.refused(CHECK, &mirror.name, Side::Destination, error);
+                report.refused(CHECK, &mirror.name, destination, error);
                 return false;
             }
         }
@@ -109,9 +116,10 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
 
     if let Some(first) = without_acls.first() {
         let found = format!(
-            "topics without ACLs at the destination: {}. With \
-             allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks out their \
-             readers",
+            "topics without ACLs at {}: {}. With \
+             allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks \
+             out their readers",
+            destination.name(),
             some(&without_acls)
         );
         let remedy = format!(

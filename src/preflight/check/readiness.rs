@@ -30,12 +30,21 @@ pub(super) async fn check(
     let is_one_file = config.other_site.is_some();
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
 
+    // A missing right on the other state topic is the usual cause, and its script stands for it.
+    let is_unreadable = pairing
+        .as_ref()
+        .is_some_and(|pairing| pairing.link() == Link::Unreadable);
+    let reader = &pair.source.tools;
+
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
             None => report.ok("pair", &mirror.name, pairing.status().summary),
-            Some((found, remedy)) if pairing.link() == Link::Unreadable => {
-                report.fail("pair", &mirror.name, found, remedy)
-            }
+            Some((found, remedy)) if is_unreadable => report.fail(
+                "pair",
+                &mirror.name,
+                found,
+                Remedy::with_grant(reader, remedy),
+            ),
             Some((found, _)) if is_new && is_one_file => report.ok("pair", &mirror.name, found),
             Some((found, remedy)) => report.warn("pair", &mirror.name, found, remedy),
         }
@@ -68,10 +77,17 @@ pub(super) async fn check(
                 Some(Verdict::Warn | Verdict::Ok) => CheckReport::warn,
                 None => continue,
             };
+            let is_other_topic_unread =
+                finding.is(Code::StatesUnread) && finding.severity == Severity::Note;
+            let grantee = if is_unreadable && is_other_topic_unread {
+                reader.grantee()
+            } else {
+                finding.grantee
+            };
             let remedy = Remedy {
                 is_in_finding: false,
                 text: finding.remedy,
-                grantee: finding.grantee,
+                grantee,
             };
             add_row(report, "readiness", &verdict.mirror, finding.text, remedy);
         }

@@ -4,12 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
-use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::tools::Grantee;
 use truemirror_terminal::output::abridged;
 
 use super::cause::{Observation, RowCause};
-use crate::survey::{Remedy, SurveyError};
+use crate::survey::{Connected, Remedy, SurveyError};
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -40,12 +39,17 @@ pub(super) struct Row {
     pub(super) check: String,
     /// The name of the destination or of a mirror, or a word such as `all`.
     pub(super) label: String,
+    /// Replaces `check` in the default output. Scripts select rows by `check` and `label`, so these
+    /// keep the words "source" and "destination", and the names of mirrors.
+    pub(super) title: Option<&'static str>,
+    /// Replaces `label` in the default output.
+    pub(super) place: Option<String>,
     pub(super) result: Verdict,
     pub(super) found: String,
     /// `None` if the row is never folded with other rows.
     pub(super) cause: Option<RowCause>,
-    /// The topic that `found` is about.
-    pub(super) topic: Option<Arc<str>>,
+    /// The topic or server that `found` is about.
+    pub(super) subject: Option<Arc<str>>,
     /// The remedy; empty if there is nothing to do.
     pub(super) what_to_do: String,
     /// `found` names the remedy, and `what_to_do` only points to it.
@@ -90,13 +94,33 @@ impl CheckReport {
     }
 
     /// Adds a FAIL row for a request that a cluster refused.
-    pub(super) fn refused(&mut self, check: &str, label: &str, side: Side, error: SurveyError) {
+    pub(super) fn refused(
+        &mut self,
+        check: &str,
+        label: &str,
+        cluster: &Connected,
+        error: SurveyError,
+    ) {
         let remedy = if error.remedy.is_empty() {
-            format!("look at the {side} broker's log").into()
+            cluster.see_log().into()
         } else {
             error.remedy
         };
-        self.fail(check, label, format!("{side}: {}", error.found), remedy);
+        self.fail(
+            check,
+            label,
+            format!("{}: {}", cluster.name(), error.found),
+            remedy,
+        );
+    }
+
+    /// Adds the rows of `other`, which the default output shows under this title and place.
+    pub(super) fn add_titled(&mut self, other: Self, title: &'static str, place: &str) {
+        self.rows.extend(other.rows.into_iter().map(|row| Row {
+            title: Some(title),
+            place: Some(place.to_owned()),
+            ..row
+        }));
     }
 
     fn push(
@@ -110,10 +134,12 @@ impl CheckReport {
         self.rows.push(Row {
             check: check.to_owned(),
             label: label.to_owned(),
+            title: None,
+            place: None,
             result,
             found: found.text,
             cause: found.cause,
-            topic: found.topic,
+            subject: found.subject,
             what_to_do: remedy.text,
             is_remedy_in_found: remedy.is_in_finding,
             grantee: remedy.grantee,

@@ -1,117 +1,164 @@
 //! The default output of `check`: no passed checks, and each cause once. Must not change a result.
 
-use std::collections::BTreeSet;
-
-use truemirror_terminal::output::counted;
-
 use super::grants::Script;
 use super::report::{Row, Verdict, some};
-use super::table::Findings;
+use super::table::{Findings, summary};
+
+const ABOUT_SHORTCUTS: &str = "Leave out \"| sh -e\" to read the grants first. Strimzi removes \
+                               such ACLs: use check --grants --strimzi there.";
 
 impl Findings {
     #[doc(hidden)]
     pub fn short(&self) -> String {
-        let mut problems: Vec<&Row> = self
-            .rows
-            .iter()
-            .filter(|row| row.result != Verdict::Ok)
-            .collect();
-        let mut text = String::new();
+        let (passed, mut problems): (Vec<&Row>, Vec<&Row>) =
+            self.rows.iter().partition(|row| row.result == Verdict::Ok);
 
+        let mut entries = Vec::new();
         for script in &self.scripts {
             let is_granted =
                 |row: &mut &Row| row.grantee.is_some() && row.grantee == script.grantee;
             let lacking_rights: Vec<_> = problems.extract_if(.., is_granted).collect();
-            text.extend(missing_rights(script, &lacking_rights));
+            entries.push(Entry::of_rights(script, &lacking_rights));
         }
+        entries.extend(fold(problems));
 
-        text += &problems_text(problems);
+        // The summary counts the entries, so that it agrees with the lines above it.
+        let shown = entries.iter().map(|entry| entry.result);
+        let results = passed.iter().map(|row| row.result).chain(shown);
+        let mut text: String = entries.iter().map(Entry::text).collect();
+        text += &format!("{} (--verbose shows all checks)", summary(results));
 
-        format!(
-            "{text}{} (--verbose shows all checks){}",
-            self.report.summary(),
-            self.scripts_text()
-        )
-    }
-}
-
-/// An entry for each cause of `rows`.
-pub(super) fn problems_text(rows: Vec<&Row>) -> String {
-    fold_by_cause(rows).iter().map(Entry::text).collect()
-}
-
-/// The rows of one cause.
-struct Entry<'r> {
-    first: &'r Row,
-    others: Vec<&'r Row>,
-}
-
-impl Entry<'_> {
-    fn has_cause_of(&self, row: &Row) -> bool {
-        let first = self.first;
-        row.cause.is_some()
-            && row.cause == first.cause
-            && row.check == first.check
-            && row.label == first.label
-            && row.result == first.result
-    }
-
-    /// The first row in full, and the topic or else the finding of each other row.
-    fn text(&self) -> String {
-        let Row {
-            check,
-            label,
-            result,
-            found,
-            what_to_do,
-            ..
-        } = self.first;
-        let mut text = format!("{result}  {check} ({label}): {found}\n");
-
-        let subjects: Vec<&str> = self
-            .others
-            .iter()
-            .map(|row| row.topic.as_deref().unwrap_or(&row.found))
-            .collect();
-        if !subjects.is_empty() {
-            let count = subjects.len();
-            text += &format!("      {count} more of this kind: {}\n", some(&subjects));
+        if self.scripts.iter().any(|script| script.shortcut.is_none()) {
+            // Nothing follows, so that the operator can paste up to the end.
+            return text + &self.scripts_text();
         }
-
-        if !self.first.is_remedy_in_found {
-            text += &format!("      {what_to_do}\n");
+        if !self.scripts.is_empty() {
+            text += &format!("\n{ABOUT_SHORTCUTS}");
+        }
+        if let Some(next_step) = &self.next_step {
+            text += &format!("\n{next_step}");
         }
         text
     }
 }
 
+/// An entry for each cause of `rows`.
+pub(super) fn problems_text(rows: Vec<&Row>) -> String {
+    fold(rows).iter().map(Entry::text).collect()
+}
+
+/// One cause with its remedy.
+struct Entry<'r> {
+    result: Verdict,
+    title: &'r str,
+    /// The clusters, directions or mirrors that have the cause.
+    places: Vec<&'r str>,
+    lines: Vec<String>,
+}
+
+impl<'r> Entry<'r> {
+    /// The first row in full, and the subject or else the finding of each other row.
+    fn of_cause(first: &'r Row, others: &[&Row]) -> Self {
+        let mut lines = vec![first.found.clone()];
+
+        let subjects: Vec<&str> = others
+            .iter()
+            .map(|row| row.subject.as_deref().unwrap_or(&row.found))
+            .collect();
+        if !subjects.is_empty() {
+            let count = subjects.len();
+            lines.push(format!("{count} more of this kind: {}", some(&subjects)));
+        }
+        if !first.is_remedy_in_found {
+            lines.push(first.what_to_do.clone());
+        }
+
+        Self {
+            result: first.result,
+            title: first.title.unwrap_or(&first.check),
+            places: vec![first.place.as_deref().unwrap_or(&first.label)],
+            lines,
+        }
+    }
+
+    /// One entry for all rows that `script` would mend.
+    fn of_rights(script: &'r Script, rows: &[&Row]) -> Self {
+        let has_failed = rows.iter().any(|row| row.result == Verdict::Fail);
+        let user = script.principal.as_deref().unwrap_or("truemirror");
+        let remedy = script
+            .shortcut
+            .as_deref()
+            .unwrap_or("paste the commands below");
+
+        Self {
+            result: if has_failed {
+                Verdict::Fail
+            } else {
+                Verdict::Warn
+            },
+            title: "rights",
+            places: vec![&script.cluster],
+            lines: vec![
+                format!("{user} lacks {}", script.missing.summary()),
+                remedy.to_owned(),
+            ],
+        }
+    }
+
+    fn says_the_same_as(&self, other: &Self) -> bool {
+        self.result == other.result && self.title == other.title && self.lines == other.lines
+    }
+
+    fn text(&self) -> String {
+        let lines: Vec<&str> = self.lines.iter().flat_map(|text| text.lines()).collect();
+        let places = self.places.join(", ");
+        format!(
+            "{}  {} ({places}): {}\n",
+            self.result,
+            self.title,
+            lines.join("\n      ")
+        )
+    }
+}
+
 /// The entries, in the order of their first rows.
-fn fold_by_cause(rows: Vec<&Row>) -> Vec<Entry<'_>> {
-    let mut entries: Vec<Entry<'_>> = Vec::new();
+fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
+    let mut causes: Vec<(&Row, Vec<&Row>)> = Vec::new();
     for row in rows {
-        match entries.iter_mut().find(|entry| entry.has_cause_of(row)) {
-            Some(entry) => entry.others.push(row),
-            None => entries.push(Entry {
-                first: row,
-                others: Vec::new(),
-            }),
+        match causes
+            .iter_mut()
+            .find(|(first, _)| have_one_cause(first, row))
+        {
+            Some((_, others)) => others.push(row),
+            None => causes.push((row, Vec::new())),
+        }
+    }
+
+    // Both directions of a pair meet the same faults of a cluster and of the file.
+    let mut entries: Vec<Entry<'_>> = Vec::new();
+    for (first, others) in causes {
+        let entry = Entry::of_cause(first, &others);
+        match entries
+            .iter_mut()
+            .find(|known| known.says_the_same_as(&entry))
+        {
+            Some(known) => {
+                known.places.extend(entry.places);
+                known.places.sort_unstable();
+                known.places.dedup();
+            }
+            None => entries.push(entry),
         }
     }
     entries
 }
 
-/// One entry for all rows that `script` would mend. `None` without such rows.
-fn missing_rights(script: &Script, rows: &[&Row]) -> Option<String> {
-    let worst = rows.iter().max_by_key(|row| row.result == Verdict::Fail)?;
-    let checks: BTreeSet<_> = rows.iter().map(|row| &row.check).collect();
-
-    Some(format!(
-        "{}  rights ({}): missing for {}: {}\n      paste the commands below\n",
-        worst.result,
-        script.bootstrap_server,
-        counted(rows.len(), "check"),
-        some(&Vec::from_iter(checks))
-    ))
+fn have_one_cause(first: &Row, second: &Row) -> bool {
+    first.cause.is_some()
+        && first.cause == second.cause
+        && first.check == second.check
+        && first.label == second.label
+        && first.result == second.result
 }
 
 #[cfg(test)]
@@ -139,7 +186,29 @@ mod tests {
                 "2 more of this kind: b, c",
                 "repair",
                 "FAIL  topics (m): a: hidden",
-                "3 OK, 0 WARN, 4 FAIL (--verbose shows all checks)"
+                "3 OK, 0 WARN, 2 FAIL (--verbose shows all checks)"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_fault_that_both_directions_meet_stands_once() {
+        let mut rows = CheckReport::default();
+        rows.fail("source brokers", "eu-to-us", "broker 2 is down", "start it");
+        rows.fail("destination brokers", "eu", "broker 2 is down", "start it");
+        let mut report = CheckReport::default();
+        report.add_titled(rows, "connection", "eu");
+        report.warn("group", "us", "foreign", Remedy::in_finding());
+        report.warn("group", "eu", "foreign", Remedy::in_finding());
+
+        let text = Findings::new(report, Vec::new()).short();
+        assert_eq!(
+            Vec::from_iter(text.lines().map(str::trim)),
+            [
+                "FAIL  connection (eu): broker 2 is down",
+                "start it",
+                "WARN  group (eu, us): foreign",
+                "0 OK, 1 WARN, 1 FAIL (--verbose shows all checks)"
             ]
         );
     }

@@ -19,12 +19,11 @@ use crate::survey::{Connected, Remedy};
 const TOPIC: &str = "state topic";
 const PERMISSIONS: &str = "state topic permissions";
 const MARKERS: &str = "right to write markers";
-const SEE_LOG: &str = "look at the destination broker's log";
 
 /// The effect of a missing right to write control records.
 const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and \
                        gaps (a partition becomes FAILED at the first offset that needs a control \
-                       record), and a stop that must fence late appends waits for \
+                       record), and a failover that must fence late appends waits for \
                        group.session_timeout instead and logs fenced=false";
 
 /// Checks the state topic, or its creation.
@@ -49,7 +48,7 @@ pub(super) async fn topic(
             TOPIC,
             DESTINATION,
             format!("cannot check that {name} takes writes: {error}"),
-            SEE_LOG,
+            destination.see_log(),
         ),
     }
 
@@ -118,7 +117,12 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     let allowed = match allowed(connection, &names, destination.timeout).await {
         Ok(allowed) => allowed,
         Err(error) => {
-            return report.fail(PERMISSIONS, DESTINATION, chain(&error).to_string(), SEE_LOG);
+            return report.fail(
+                PERMISSIONS,
+                DESTINATION,
+                chain(&error).to_string(),
+                destination.see_log(),
+            );
         }
     };
 

@@ -44,16 +44,17 @@ impl Table {
         }
     }
 
-    pub(super) fn summary(&self) -> String {
-        let [ok, warn, fail] = [Verdict::Ok, Verdict::Warn, Verdict::Fail]
-            .map(|verdict| self.rows.iter().filter(|row| row.result == verdict).count());
-        format!("{ok} OK, {warn} WARN, {fail} FAIL")
-    }
-
     /// True if a check failed.
     pub fn failed(&self) -> bool {
         self.rows.iter().any(|row| row.result == Verdict::Fail)
     }
+}
+
+/// The number of each result.
+pub(super) fn summary(results: impl Iterator<Item = Verdict> + Clone) -> String {
+    let [ok, warn, fail] = [Verdict::Ok, Verdict::Warn, Verdict::Fail]
+        .map(|verdict| results.clone().filter(|result| *result == verdict).count());
+    format!("{ok} OK, {warn} WARN, {fail} FAIL")
 }
 
 impl fmt::Display for Table {
@@ -69,7 +70,11 @@ impl fmt::Display for Table {
                 &row.what_to_do,
             ]);
         }
-        write!(f, "{table}\n{}", self.summary())
+        write!(
+            f,
+            "{table}\n{}",
+            summary(self.rows.iter().map(|row| row.result))
+        )
     }
 }
 
@@ -84,6 +89,9 @@ pub struct Findings {
     /// The rows of the table with their causes, for the default output.
     #[serde(skip)]
     pub(super) rows: Vec<Row>,
+    /// The end of the default output before the first start.
+    #[serde(skip)]
+    pub(super) next_step: Option<String>,
 }
 
 impl fmt::Display for Findings {
@@ -99,6 +107,7 @@ impl Findings {
             report: Table::of(&report),
             scripts,
             rows: report.rows,
+            next_step: None,
         }
     }
 

@@ -48,16 +48,19 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         let has_row = lacks_brokers && matches!(topic.plan, TopicPlan::Uncreatable(_));
         matched.contains_key(*name) && !has_row
     });
-    planned_topics(planned, label, report);
+    planned_topics(pair, planned, report);
 }
 
 /// Reports what `run` would do with these topics.
 fn planned_topics<'t>(
+    pair: &Pair<'_>,
     topics: impl Iterator<Item = (&'t Arc<str>, &'t Topic)>,
-    label: &str,
     report: &mut CheckReport,
 ) {
     const CREATION: &str = "topic creation";
+    let label = pair.mirror.name.as_str();
+    let destination = pair.destination.name();
+
     let mut compacted = Vec::new();
     let mut creatable = 0_usize;
     let mut refused = 0_usize;
@@ -75,7 +78,7 @@ fn planned_topics<'t>(
                         "tiered storage",
                         label,
                         RowCause::TieredStorage.at_topic(name, found),
-                        "plan the destination's disks for the whole topic",
+                        format!("plan the disks of {destination} for the whole topic"),
                     );
                 }
                 if value("cleanup.policy") == Some("compact") {
@@ -115,8 +118,8 @@ fn planned_topics<'t>(
 
     if !compacted.is_empty() {
         let found = format!(
-            "until you stop them, the copies have cleanup.policy=compact,delete, and schema \
-             registries and Kafka Connect do not start on them: {}",
+            "until a switch or failover, the copies have cleanup.policy=compact,delete, \
+             and schema registries and Kafka Connect do not start on them: {}",
             some(&compacted)
         );
         report.ok("cleanup.policy", label, found);
@@ -124,7 +127,7 @@ fn planned_topics<'t>(
 
     if creatable > 0 {
         let total = creatable.saturating_add(refused);
-        let found = format!("the destination would create {creatable} of {total} missing topics");
+        let found = format!("{destination} would create {creatable} of {total} missing topics");
         report.ok(CREATION, label, found);
     }
 }
@@ -135,7 +138,7 @@ fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -
     Observation {
         text,
         cause: refusal.map(RowCause::Refused),
-        topic: topic.cloned(),
+        subject: topic.cloned(),
     }
 }
 
@@ -180,7 +183,10 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
             report.warn(
                 "topics",
                 label,
-                format!("include {text:?} matches no topic of the source"),
+                format!(
+                    "include {text:?} matches no topic of {}",
+                    pair.source.name()
+                ),
                 pattern_remedy(tools, text),
             );
         }
@@ -257,8 +263,10 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
             "topics",
             label,
             format!(
-                "cannot read {state_topic} at the source, so truemirror would also copy the \
-                 topics that the source has from the destination"
+                "cannot read {state_topic} at {source}, so truemirror would also copy the \
+                 topics that {source} has from {destination}",
+                source = pair.source.name(),
+                destination = pair.destination.name()
             ),
             Remedy::with_grant(tools, format!("if a right is missing: {command}")),
         );
@@ -281,7 +289,7 @@ fn check_replication(mirror: &Mirror, destination: &Connected, report: &mut Chec
         return report.ok(
             CHECK,
             label,
-            format!("the destination's default, {brokers} brokers"),
+            format!("the default of {}, {brokers} brokers", destination.name()),
         );
     }
 
@@ -289,7 +297,10 @@ fn check_replication(mirror: &Mirror, destination: &Connected, report: &mut Chec
         return report.fail(
             CHECK,
             label,
-            format!("configured is {factor}, the destination has {brokers} brokers"),
+            format!(
+                "configured is {factor}, {} has {brokers} brokers",
+                destination.name()
+            ),
             "start more brokers, or lower mirror.topics.replication_factor",
         );
     }
@@ -365,7 +376,7 @@ async fn check_rights(
 
     let mut fail = |text| {
         let found = RowCause::RightsUnknown.observed(text);
-        report.fail(check, label, found, "look at the broker's log");
+        report.fail(check, label, found, cluster.see_log());
     };
     let connection = match cluster.cluster.any(Lane::Control).await {
         Ok(connection) => connection,
@@ -395,7 +406,12 @@ async fn check_rights(
 
     for (operations, topics) in lacking {
         let command = cluster.tools.grant_each(&operations, "--topic", &topics);
-        let found = format!("{} is missing for {}", operations.join(", "), some(&topics));
+        let found = format!(
+            "{} is missing for {} at {}",
+            operations.join(", "),
+            some(&topics),
+            cluster.name()
+        );
         report.fail(
             check,
             label,

@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::side::Side;
-
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
 use crate::survey::topics::MirrorTopics;
@@ -26,7 +24,9 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     let mirror = &pair.mirror.name;
     let destination = pair.destination;
     let found = format!(
-        "the write fence of a switch hides at the destination whether truemirror has Write on {}",
+        "the write fence of a switch hides at {} whether truemirror has \
+         Write on {}",
+        destination.name(),
         some(&fenced)
     );
 
@@ -38,6 +38,6 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
             Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
         ),
         Ok(_) => report.ok(CHECK, mirror, format!("{found}; run takes it over")),
-        Err(error) => report.refused(CHECK, mirror, Side::Destination, error),
+        Err(error) => report.refused(CHECK, mirror, destination, error),
     }
 }

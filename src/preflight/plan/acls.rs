@@ -30,10 +30,24 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
                 destination,
             },
         ),
-        (Ok(None), _) => return note(Action::Leave, "the source has no authorizer"),
-        (_, Ok(None)) => return note(Action::Leave, "the destination has no authorizer"),
-        (Err(error), _) => return note(Action::Unknown, &format!("the source: {error}")),
-        (_, Err(error)) => return note(Action::Unknown, &format!("the destination: {error}")),
+        (Ok(None), _) => {
+            return note(
+                Action::Leave,
+                &format!("{} has no authorizer", pair.source.name()),
+            );
+        }
+        (_, Ok(None)) => {
+            return note(
+                Action::Leave,
+                &format!("{} has no authorizer", pair.destination.name()),
+            );
+        }
+        (Err(error), _) => {
+            return vec![pair.unknown_at(pair.source, WHAT, &error)];
+        }
+        (_, Err(error)) => {
+            return vec![pair.unknown_at(pair.destination, WHAT, &error)];
+        }
     };
 
     let row = |action| move |rule: &AclRule| pair.row(WHAT, rule.to_string(), action);

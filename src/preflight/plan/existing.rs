@@ -237,16 +237,18 @@ fn removal_rows(
     let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };
     let records = format!("{at_most}{} records", amount.records);
+    let source = pair.source.name();
+    let destination = pair.destination.name();
     let count = amount.only_at_destination;
     let fate = match (count, pair.mirror.policy.rescue) {
-        (0, _) => "no record of the topic exists only at the destination".to_owned(),
+        (0, _) => format!("no record of the topic exists only at {destination}"),
         (_, true) => format!(
-            "{count} records of the topic exist only at the destination, and are saved in a rescue \
-             topic first"
+            "{count} records of the topic exist only at {destination}, and are saved in \
+             a rescue topic first"
         ),
         (_, false) => format!(
-            "{count} records of the topic exist only at the destination, and are lost (rescue = \
-             false)"
+            "{count} records of the topic exist only at {destination}, and are lost \
+             (rescue = false)"
         ),
     };
 
@@ -276,9 +278,9 @@ fn removal_rows(
     restarts.truncated.insert(name.into(), ends.collect());
     let rows = cuts.iter().map(|(partition, cut)| {
         let cause = if cut.is_cleaned {
-            "compaction has made the whole partition differ from the source"
+            format!("compaction has made the whole partition differ from {source}")
         } else {
-            "the source does not have them"
+            format!("{source} does not have them")
         };
         let message = format!(
             "partition {partition}: run removes {} records from offset {} to {}, because {cause} \

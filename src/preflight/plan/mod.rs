@@ -12,6 +12,7 @@ mod quotas;
 mod read_only;
 mod rows;
 mod state;
+mod text;
 mod topics;
 pub(super) mod unselected;
 mod users;
@@ -25,9 +26,10 @@ use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
 
 pub use self::rows::{Action, Plan, Row};
+pub use self::text::Detail;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Pair, connect};
+use super::survey::{self, Connected, Pair, SurveyError, connect};
 
 impl Pair<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
@@ -37,6 +39,15 @@ impl Pair<'_> {
     /// A row about all objects of a kind.
     fn note(&self, what: &'static str, action: Action, remark: impl Into<String>) -> Row {
         self.row(what, "", action).remark(remark)
+    }
+
+    /// A row about all objects of a kind, which `cluster` does not show.
+    fn unknown_at(&self, cluster: &Connected, what: &'static str, error: &SurveyError) -> Row {
+        self.note(
+            what,
+            Action::Unknown,
+            format!("{}: {error}", cluster.name()),
+        )
     }
 }
 
@@ -54,7 +65,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     let destination = match connect(Endpoint::destination(config)).await {
         Ok(destination) => destination,
         Err(error) => {
-            let row = Row::new("all", rows::DESTINATION, "", Action::Unknown);
+            let row = Row::new(rows::ALL, rows::DESTINATION, "", Action::Unknown);
             plan.rows.push(row.remark(error.found));
             return Ok(plan);
         }
@@ -136,11 +147,12 @@ pub(super) fn wrong_source_row(pair: &Pair<'_>) -> Option<Row> {
     };
 
     if pair.destination.metadata.cluster_id.as_ref() == Some(source_id) {
-        return refused(
-            "source and destination are the same cluster: correct bootstrap_servers of the source \
-             or the destination"
-                .to_owned(),
-        );
+        return refused(format!(
+            "{source} and {destination} are the same cluster: correct bootstrap_servers \
+             of one of them",
+            source = pair.source.name(),
+            destination = pair.destination.name()
+        ));
     }
 
     let begun = pair.states.mirror(&pair.mirror.name.as_str().into());

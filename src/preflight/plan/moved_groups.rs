@@ -63,7 +63,8 @@ impl MovedGroups {
                 let committed = offset_in(at_destination).unwrap_or(offset);
                 match at_source.and_then(offset_in) {
                     Some(copied) => format!(
-                        "offset {copied} of {name} (its commit at the source; now {committed})"
+                        "offset {copied} of {name} (its commit at {}; now {committed})",
+                        pair.source.name()
                     ),
                     None => format!("offset {offset} of {name} (now {committed})"),
                 }

@@ -23,15 +23,21 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
         }
         (Ok(None), _) => note(
             Action::Leave,
-            "the source is older than Kafka 2.6 and does not show its quotas",
+            &format!(
+                "{} is older than Kafka 2.6 and does not show its quotas",
+                pair.source.name()
+            ),
         ),
         (_, Ok(None)) => note(
             Action::Refused,
-            "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set \
-             mirror.quotas.sync = false",
+            &format!(
+                "{} is older than Kafka 2.6, truemirror cannot set quotas there: \
+                 set mirror.quotas.sync = false",
+                pair.destination.name()
+            ),
         ),
-        (Err(error), _) => note(Action::Unknown, &format!("the source: {error}")),
-        (_, Err(error)) => note(Action::Unknown, &format!("the destination: {error}")),
+        (Err(error), _) => vec![pair.unknown_at(pair.source, WHAT, &error)],
+        (_, Err(error)) => vec![pair.unknown_at(pair.destination, WHAT, &error)],
     }
 }
 

@@ -35,10 +35,15 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let rules = match pair.destination.acls().await {
         Ok(Some(rules)) => rules,
         Ok(None) => {
-            let message = "the destination has no authorizer: truemirror cannot deny Write";
-            return note(Action::Refused, message);
+            let message = format!(
+                "{} has no authorizer: truemirror cannot deny Write",
+                pair.destination.name()
+            );
+            return note(Action::Refused, &message);
         }
-        Err(error) => return note(Action::Unknown, &format!("the destination: {error}")),
+        Err(error) => {
+            return vec![pair.unknown_at(pair.destination, WHAT, &error)];
+        }
     };
 
     let mirror = pair.mirror.name.as_str();
@@ -74,13 +79,14 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         }
         Ok(Some(message)) => {
             let message = format!(
-                "truemirror's principal is not a super user of the destination ({message}): \
-                 truemirror does not deny Write"
+                "truemirror's principal is not a super user of {} ({message}): \
+                 truemirror does not deny Write",
+                pair.destination.name()
             );
             rows.extend(note(Action::Refused, &message));
         }
         Err(error) => {
-            rows.extend(note(Action::Unknown, &format!("the destination: {error}")));
+            rows.push(pair.unknown_at(pair.destination, WHAT, &error));
         }
     }
     rows
@@ -107,11 +113,11 @@ fn recorded_row(
     let (action, message) = match planned {
         AclAction::Keep | AclAction::Deny if exists => (
             Action::Leave,
-            "created by truemirror, which removes it when you stop the topic",
+            "created by truemirror, which removes it at a switch or failover",
         ),
         AclAction::Keep | AclAction::Deny => (
             Action::Create,
-            "another program removed it; truemirror removes it when you stop the topic",
+            "another program removed it; truemirror removes it at a switch or failover",
         ),
         AclAction::Lift => (Action::Remove, "mirror.read_only is now \"detect\""),
         AclAction::Nothing => (
@@ -126,8 +132,8 @@ fn recorded_row(
 }
 
 fn write_fence_row(mirror: &str, topic: &Arc<str>) -> Row {
-    let message = "the write fence of a switch; truemirror takes it over, and removes it when you \
-                   stop the topic";
+    let message = "the write fence of a switch; truemirror takes it over, and removes it at the \
+                   next switch or failover";
     Row::new(mirror, WHAT, rule(topic).to_string(), Action::Leave).remark(message)
 }
 
@@ -137,7 +143,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     let on_topic = acls.on(ResourceType::Topic, topic);
     if on_topic.contains(&&rule) {
         let message =
-            "another program created it; truemirror does not remove it when you stop the topic";
+            "another program created it; truemirror does not remove it at a switch or failover";
         return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(message);
     }
 
@@ -149,7 +155,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(
-        "{lockout_warning}truemirror removes it when you stop the topic; to remove it yourself: \
+        "{lockout_warning}truemirror removes it at a switch or failover; to remove it yourself: \
          {by_hand}"
     ))
 }

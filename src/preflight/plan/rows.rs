@@ -1,10 +1,13 @@
-//! The rows of a plan, as a table or JSON. Must not send requests.
+//! The rows of a plan, and their JSON. Must not send requests.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
-use truemirror_terminal::output::{abridged, framed_table, grouped, to_json};
+use truemirror_terminal::output::to_json;
+
+/// The value of `Row::mirror` for objects that mirrors share.
+pub(super) const ALL: &str = "all";
 
 // The values of `Row::what` by which rows are selected.
 pub(super) const SOURCE: &str = "source";
@@ -184,7 +187,7 @@ impl Plan {
             .count()
     }
 
-    fn refused(&self) -> usize {
+    pub(super) fn refused(&self) -> usize {
         let bad = |row: &&Row| matches!(row.action, Action::Refused | Action::Unknown);
         self.rows.iter().filter(bad).count()
     }
@@ -205,127 +208,12 @@ impl Plan {
     }
 }
 
-impl fmt::Display for Plan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text(&self.rows))
-    }
-}
-
-impl Row {
-    /// The topic or group, and the key of its config.
-    fn subject(&self) -> (&str, &str) {
-        match self.what {
-            "config" | "held config" => self.name.split_once(' ').unwrap_or((&self.name, "")),
-            _ => (&self.name, ""),
-        }
-    }
-
-    fn likeness(&self) -> Likeness<'_> {
-        let (subject, key) = self.subject();
-        let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
-        let words = self.remark.split([' ', ':', ',']);
-        let details = Details {
-            subject: removes_records.then_some(subject),
-            key,
-            from: self.from.as_deref(),
-            to: self.to.as_deref(),
-            remark: words.filter(|word| *word != subject).collect(),
-        };
-
-        Likeness {
-            mirror: &self.mirror,
-            what: self.what,
-            action: self.action.to_string(),
-            details: (self.action != Action::Hold).then_some(details),
-        }
-    }
-
-    /// One row for this row and `others`, which have the same likeness.
-    fn joined_with(&self, others: &[&Self]) -> Self {
-        let (subject, key) = self.subject();
-        let mut names = vec![subject];
-        names.extend(others.iter().map(|row| row.subject().0));
-        names.dedup();
-        let names = abridged(&names, 5);
-
-        if self.action == Action::Hold {
-            let row = Self::new(&self.mirror, self.what, names, Action::Hold);
-            return row.remark("until you stop mirroring; --verbose shows all rows");
-        }
-        Self {
-            name: format!("{names} {key}").trim_end().to_owned(),
-            ..self.clone()
-        }
-    }
-}
-
-/// Rows with the same likeness become one row of the short table.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Likeness<'r> {
-    mirror: &'r str,
-    what: &'static str,
-    action: String,
-    /// `None` for held configs, which all become one row.
-    details: Option<Details<'r>>,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Details<'r> {
-    /// Only a removal of records has its topic here, so that it keeps its row.
-    subject: Option<&'r str>,
-    key: &'r str,
-    from: Option<&'r str>,
-    to: Option<&'r str>,
-    /// The words of the remark, without the name of the topic or group. The released [`Row`] can
-    /// get no field for the kind of its remark, so the words stand in for it.
-    remark: Vec<&'r str>,
-}
-
-impl Plan {
-    /// Equal rows of several topics or groups become one row, and so do all held configs. Each
-    /// removal of records keeps its row.
-    #[doc(hidden)]
-    pub fn short(&self) -> String {
-        let groups = grouped(&self.rows, Row::likeness).into_iter();
-        let rows: Vec<Row> = groups
-            .map(|(first, others)| first.joined_with(&others))
-            .collect();
-        self.text(&rows)
-    }
-
-    /// A table as wide as the terminal, and a summary.
-    fn text(&self, rows: &[Row]) -> String {
-        let mut text = String::new();
-        if !rows.is_empty() {
-            let mut table =
-                framed_table(&["mirror", "what", "name", "action", "from", "to", "remark"]);
-            for row in rows {
-                table.add_row([
-                    row.mirror.as_str(),
-                    row.what,
-                    &row.name,
-                    &row.action.to_string(),
-                    row.from.as_deref().unwrap_or_default(),
-                    row.to.as_deref().unwrap_or_default(),
-                    &row.remark,
-                ]);
-            }
-            text = format!("{table}\n");
-        }
-        text + &match (self.changes(), self.refused()) {
-            (0, 0) => "nothing to do".to_owned(),
-            (changes, 0) => format!("changes: {changes}"),
-            (changes, refused) => format!("changes: {changes}, refused or unknown: {refused}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_counted_and_everything_is_in_the_table_and_in_the_json() {
+    fn a_plan_is_counted_and_everything_is_in_the_text_and_in_the_json() {
         let mut plan = Plan::default();
         assert_eq!(plan.to_string(), "nothing to do");
         plan.rows
@@ -343,7 +231,6 @@ mod tests {
         assert!(plan.failed());
         let text = plan.to_string();
         for part in [
-            "remark",
             "by hand",
             "kafka-configs.sh",
             "widen",

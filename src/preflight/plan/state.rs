@@ -2,12 +2,11 @@
 
 use truemirror_config as config;
 
-use super::rows::{Action, Row};
+use super::rows::{ALL, Action, Row};
 use super::topics::created;
 use crate::survey::state::{creation, errors};
 use crate::survey::{Connected, SurveyError};
 
-const ALL: &str = "all";
 const WHAT: &str = "state topic";
 
 pub(super) fn row(state: &config::State, action: Action, error: &SurveyError) -> Row {

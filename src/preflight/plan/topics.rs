@@ -36,7 +36,10 @@ pub(super) fn count_active(topics: &MirrorTopics) -> usize {
 pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let mirror = pair.mirror.name.as_str();
     if topics.is_empty() {
-        let message = "no topic of the source matches mirror.topics.include";
+        let message = format!(
+            "no topic of {} matches mirror.topics.include",
+            pair.source.name()
+        );
         return vec![pair.row(TOPIC, "", Action::Leave).remark(message)];
     }
 
@@ -189,7 +192,7 @@ fn holds(
             let restored = restored.as_deref().unwrap_or("the broker's default");
             let row = Row::new(mirror, "held config", format!("{name} {key}"), Action::Hold);
             row.config_change(destination.get(&key), Some(&*value))
-                .remark(format!("set back to {restored} when you stop mirroring"))
+                .remark(format!("set back to {restored} at a switch or failover"))
         })
         .collect()
 }
@@ -262,8 +265,8 @@ mod tests {
         );
         for wanted in [
             "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (set back \
-             to the broker's default when you stop mirroring)",
-            "hold held config t retention.ms:  -> -1 (set back to 1000 when you stop mirroring)",
+             to the broker's default at a switch or failover)",
+            "hold held config t retention.ms:  -> -1 (set back to 1000 at a switch or failover)",
         ] {
             assert!(rows.contains(&wanted.to_owned()), "{wanted} in {rows:#?}");
         }
@@ -308,8 +311,8 @@ mod tests {
                 "widen partitions t: 2 -> 3 ()",
                 "remove config t flush.ms: 5 ->  ()",
                 "set config t segment.ms: 7 -> 60000 ()",
-                "hold held config t retention.ms: 604800000 -> -1 (set back to 1000 when you stop \
-                 mirroring)",
+                "hold held config t retention.ms: 604800000 -> -1 (set back to 1000 at a switch or \
+                 failover)",
             ]
         );
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::side::Side;
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
@@ -21,8 +20,8 @@ type Users = BTreeMap<Arc<str>, Vec<&'static str>>;
 /// One row for each missing user, or a row with the reason why they are unknown.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(read_users(pair.source), read_users(pair.destination));
-    let unknown = |side: Side, error: &SurveyError| {
-        let message = format!("not compared: the {side}: {error}");
+    let unknown = |cluster: &Connected, error: &SurveyError| {
+        let message = format!("not compared: {}: {error}", cluster.name());
         vec![pair.note(WHAT, Action::Leave, message)]
     };
 
@@ -31,8 +30,8 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
             let tools = &pair.destination.tools;
             missing_users(&pair.mirror.name, &source, &destination, tools)
         }
-        (Err(error), _) => unknown(Side::Source, &error),
-        (_, Err(error)) => unknown(Side::Destination, &error),
+        (Err(error), _) => unknown(pair.source, &error),
+        (_, Err(error)) => unknown(pair.destination, &error),
     }
 }
 

@@ -230,7 +230,7 @@ impl Setup {
             if *method == Method::Takeover && !self.has_takeover_table {
                 text.push_str(
                     "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = \
-                     900\nbind = \"IP:PORT\"\n# needs the KRaft controllers of the destination: \
+                     900\nbind = \"IP:PORT\"\n# needs the KRaft controllers of the standby: \
                      docs/reference/configuration.md#destinationtakeover",
                 );
             }
@@ -332,9 +332,7 @@ impl Setup {
         let place = match kind {
             Kind::Prefix => format!("{offsets} offsets in front of the records of {partitions}"),
             Kind::Gap => {
-                format!(
-                    "{offsets} offsets between the copies of {partitions} and the source's logs"
-                )
+                format!("{offsets} offsets between the copies of {partitions} and their originals")
             }
             Kind::Holes => format!("about {offsets} offsets between the records of {partitions}"),
         };
@@ -369,7 +367,7 @@ impl Setup {
         });
         let unknown = (!unsampled.is_empty()).then(|| {
             format!(
-                "the time for holes is unknown for {}, because the source gave no sample",
+                "the time for holes is unknown for {}, because no sample could be read",
                 abridged(unsampled, 5)
             )
         });

@@ -36,10 +36,6 @@ pub use self::error::SurveyError;
 pub(crate) use self::error::{ClusterRefusal, Remedy};
 use super::mirrors::Endpoint;
 
-/// The remedy if a policy of the destination refuses to create a topic.
-const POLICY: &str =
-    "change the destination's create.topic.policy.class.name, or create the topic by hand";
-
 /// A reachable cluster.
 pub struct Connected {
     pub cluster: Cluster,
@@ -100,6 +96,23 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
 }
 
 impl Connected {
+    /// The cluster in a sentence.
+    pub(crate) fn name(&self) -> &str {
+        self.cluster.name()
+    }
+
+    /// The remedy for an error that only a broker can explain.
+    pub(crate) fn see_log(&self) -> String {
+        format!("look at the broker's log at {}", self.name())
+    }
+
+    /// The remedy if a policy of the cluster refuses to create a topic.
+    fn policy_remedy(&self) -> Remedy {
+        let name = self.name();
+        format!("change create.topic.policy.class.name at {name}, or create the topic by hand")
+            .into()
+    }
+
     /// Sends a request to all reachable brokers at once.
     pub(crate) async fn on_each_broker<'r, T: Send, F: Future<Output = T> + Send>(
         &'r self,

@@ -181,8 +181,8 @@ pub(crate) async fn creation(
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             (found, grant(&needed))
         }
-        Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.into()),
-        _ => (found, "look at the destination broker's log".into()),
+        Some(ErrorCode::POLICY_VIOLATION) => (found, destination.policy_remedy()),
+        _ => (found, destination.see_log().into()),
     };
     Err(SurveyError::new(found, remedy))
 }

@@ -24,7 +24,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, POLICY, Pair, Remedy, SurveyError};
+use super::{Connected, Pair, Remedy, SurveyError};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -125,7 +125,11 @@ pub(crate) async fn plan_topics(
             requested.insert(Arc::clone(name), count(metadata));
         } else {
             // `run` skips the topic while the source reports the error.
-            let message = format!("the source reports {} for the topic", metadata.error);
+            let message = format!(
+                "{} reports {} for the topic",
+                pair.source.name(),
+                metadata.error
+            );
             let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
             let partitions = 0;
             topics.insert(Arc::clone(name), Topic::new(partitions, plan));
@@ -213,7 +217,8 @@ pub(crate) async fn plan_topics(
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;
-            existing(&name, partitions, here, &source, &destination, known).unwrap_or_else(Some)
+            existing(pair, &name, partitions, here, &source, &destination, known)
+                .unwrap_or_else(Some)
         };
 
         match plan {
@@ -325,7 +330,7 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
 }
 
 fn described<'d, C>(
-    side: Side,
+    cluster: &Connected,
     name: &str,
     by_topic: &'d Described<C>,
 ) -> Result<&'d C, TopicPlan> {
@@ -335,12 +340,13 @@ fn described<'d, C>(
         None => SurveyError::new("the answer does not contain the topic", ""),
     };
 
-    let found = format!("configs at the {side}: {}", error.found);
+    let found = format!("configs at {}: {}", cluster.name(), error.found);
     Err(TopicPlan::Unknown(SurveyError { found, ..error }))
 }
 
 /// The plan for an existing topic; `None` if the topic does not exist.
 fn existing(
+    pair: &Pair<'_>,
     name: &str,
     partitions: i32,
     here: Option<&TopicMetadata>,
@@ -351,7 +357,11 @@ fn existing(
     if let Some(here) = here
         && !here.error.is_none()
     {
-        let message = format!("the destination reports {} for the topic", here.error);
+        let message = format!(
+            "{} reports {} for the topic",
+            pair.destination.name(),
+            here.error
+        );
         return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
     }
 
@@ -359,8 +369,8 @@ fn existing(
         (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
         (TopicAction::Create, _) | (_, None) => Ok(None),
         (TopicAction::Grow { .. } | TopicAction::Nothing, Some(here)) => {
-            let source = described(Side::Source, name, source)?;
-            let destination = described(Side::Destination, name, destination)?;
+            let source = described(pair.source, name, source)?;
+            let destination = described(pair.destination, name, destination)?;
             Ok(Some(TopicPlan::Keep {
                 partitions: count(here),
                 source: source.configs(destination),
@@ -378,7 +388,7 @@ async fn create(
     partitions: i32,
     source: &Described<SourceTopic>,
 ) -> TopicPlan {
-    let source = match described(Side::Source, name, source) {
+    let source = match described(pair.source, name, source) {
         Ok(configs) => configs.configs(&Configs::new()),
         Err(unknown) => return unknown,
     };
@@ -435,10 +445,10 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
         Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
             "start more brokers, or set mirror.topics.replication_factor".into()
         }
-        Some(ErrorCode::POLICY_VIOLATION) => POLICY.into(),
+        Some(ErrorCode::POLICY_VIOLATION) => destination.policy_remedy(),
         Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {
             "choose another mirror.topics.prefix, or exclude the topic".into()
         }
-        _ => "look at the destination broker's log".into(),
+        _ => destination.see_log().into(),
     }
 }

@@ -160,7 +160,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
         .find(|row| row["name"] == format!("{new} retention.ms"));
     assert_eq!(
         restored.unwrap()["remark"],
-        "set back to 1000000 when you stop mirroring"
+        "set back to 1000000 at a switch or failover"
     );
     let widened = plan.of(&there);
     for wanted in [
@@ -189,8 +189,11 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
         "{shown}"
     );
     assert!(plan.table.contains("kafka-configs.sh"), "{shown}");
-    let rows = plan.table.lines().filter(|line| line.starts_with('│'));
-    assert!(rows.count() > plan.rows().len(), "{shown}");
+    let rows = plan
+        .table
+        .lines()
+        .filter(|line| line.len() - line.trim_start().len() == 2);
+    assert_eq!(rows.count(), plan.rows().len(), "{shown}");
     let changes = format!("changes: {}, refused or unknown: 1", plan.json["changes"]);
     assert_eq!(plan.table.lines().last(), Some(&*changes), "{shown}");
     // Nothing of it was done.

@@ -679,11 +679,11 @@ async fn check_says_which_addresses_were_tried_and_what_came() {
     let (code, text) = check(&source.bootstrap(), &destination, include, &[]).await;
     assert_eq!(code, Some(1), "{text}");
     for part in [
-        &format!("{closed}: cannot connect to"),
+        &format!("cannot reach the destination: cannot connect to 127.0.0.1 ({closed})"),
         "Connection refused",
         &format!("{} accepts connections, but", silent.0),
         "does not answer as a Kafka broker",
-        "no-such-host.invalid:9092: cannot resolve",
+        "cannot resolve no-such-host.invalid",
         "3 FAIL",
         "source brokers",
     ] {

@@ -23,7 +23,7 @@ use crate::support::producer::records;
 use crate::support::security::{
     Authority, PASSWORD, add_scram_user, secret_file, with_sasl, with_tls,
 };
-use crate::support::shell::paste_as_super_user;
+use crate::support::shell::{admin_file, paste_as_super_user};
 use crate::support::status::{scaled, wait_mirrored};
 use crate::support::steps::{arrives, grow, produce, stop_and_time, wait_in, wait_mirroring};
 
@@ -159,6 +159,21 @@ async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     assert!(table.contains("no topic matches"), "{table}");
     assert!(table.contains(&script), "{script} in {table}");
     assert_eq!(table.matches("# Paste this").count(), 1, "{table}");
+    let (_, short) = offline("check", &file, &["--for", "failback"]).await;
+    let command = format!(
+        "{} --admin-config {} | sh -e\n",
+        only.join(" "),
+        admin_file(guarded)
+    );
+    assert_eq!(short.matches(&command).count(), 1, "{short}");
+    assert!(
+        short.contains("User:mirror lacks rights on topics"),
+        "{short}"
+    );
+    let [warnings, failures] = ["WARN  ", "FAIL  "].map(|start| short.matches(start).count());
+    let summary = format!(" {warnings} WARN, {failures} FAIL");
+    assert!(short.contains(&summary), "{short}");
+
     paste_as_super_user(&script, &[guarded]).await;
     wait_mirrored(&mut forth, &topic, 0).await;
     arrives(guarded, open, &[&topic]).await;

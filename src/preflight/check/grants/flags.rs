@@ -13,10 +13,10 @@ pub struct GrantFlags {
     /// Print only the commands that grant all rights of this configuration
     #[arg(long = "grants", conflicts_with = "json")]
     pub only_grants: bool,
-    /// Also grant the rights for drills, the way back after a failover, a switch or a replay
+    /// Also grant the rights for this work. The file of a pair gets them all without this flag
     #[arg(long = "for", value_name = "WORK", value_delimiter = ',')]
     work: Vec<GrantPurpose>,
-    /// Print only the commands for this side: source, destination, or a name
+    /// Print only the commands for this cluster: its name, or source or destination
     #[arg(long, value_name = "SIDE", requires = "only_grants")]
     side: Option<String>,
     /// The principal of truemirror, if brokers give it another name than its login
@@ -62,6 +62,8 @@ pub struct UnknownSide(String);
 #[derive(Clone, Debug, Default)]
 pub struct GrantOptions {
     pub(super) extras: Extras,
+    /// The values of `--for` as they were given.
+    pub(super) work: Vec<String>,
     /// `None` means both sides.
     pub(super) side: Option<Side>,
     pub(super) principal: Option<String>,
@@ -81,10 +83,12 @@ impl GrantOptions {
             replay: is_for(GrantPurpose::Replay),
             back_takes_over: other_site.is_some_and(|site| site.destination.takeover.is_some()),
         };
+        let work = flags.work.iter().filter_map(ValueEnum::to_possible_value);
         let is_named = |side: &Side| flags.side == Some(side.to_string());
 
         Self {
             extras,
+            work: work.map(|value| value.get_name().to_owned()).collect(),
             side: Side::BOTH.into_iter().find(is_named),
             principal: flags.principal.clone(),
             admin_file: flags.admin_config.clone(),

@@ -21,6 +21,7 @@ pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
 pub use self::table::{RIGHTS, Resource, Right, When};
+use super::Sites;
 use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
 
@@ -31,16 +32,25 @@ pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Script {
     side: String,
-    pub(super) bootstrap_server: String,
+    bootstrap_server: String,
+    /// The name of the cluster in a sentence.
+    #[serde(skip)]
+    pub(super) cluster: String,
+    /// Our principal; `None` if only the brokers know it.
+    #[serde(skip)]
+    pub(super) principal: Option<String>,
+    /// The remedy that runs the script with one command, if there is one.
+    #[serde(skip)]
+    pub(super) shortcut: Option<String>,
     /// The script has the rights for drills, switches, replays and the way back.
     #[serde(skip)]
     pub(super) is_complete: bool,
     /// Who gets the rights. The script stands for each remedy with the same grantee.
     #[serde(skip)]
     pub(super) grantee: Option<Grantee>,
-    /// The rights that the cluster shows to be missing, in words.
+    /// The rights that the cluster shows to be missing.
     #[serde(skip)]
-    pub(super) missing: Vec<String>,
+    pub(super) missing: Rights,
     /// The file of `--command-config`.
     command_config: Option<String>,
     commands: Vec<String>,
@@ -63,7 +73,10 @@ impl Script {
                 && options.extras.replay,
             bootstrap_server: tools.server().to_owned(),
             grantee: named.grantee(),
-            missing: Vec::new(),
+            cluster: account.cluster(),
+            principal: named.own_principal(),
+            shortcut: None,
+            missing: Rights::default(),
             command_config: tools.admin_file().map(str::to_owned),
             commands,
         }
@@ -96,9 +109,8 @@ fn grant_at_controllers(
 impl fmt::Display for Script {
     /// A heading that a shell takes for a comment, and the commands.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let side = &self.side;
-        let server = quoted(&self.bootstrap_server);
-        write!(f, "# Paste this to grant all rights at the {side} {server}")?;
+        let cluster = &self.cluster;
+        write!(f, "# Paste this to grant all rights at {cluster}")?;
         f.write_str("\n# Strimzi removes such ACLs: use check --grants --strimzi there")?;
         if let Some(file) = self.command_config.as_deref().map(quoted) {
             write!(
@@ -128,11 +140,12 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
 /// The scripts below the table of `check`. A cluster that lacks nothing gets none: with
 /// `allow.everyone.if.no.acl.found=true`, new ACLs would lock out its other clients.
 pub(super) async fn lacking(
-    config: &Config,
+    sites: &Sites,
     options: &GrantOptions,
     reached: &Reached<'_>,
     has_findings: bool,
 ) -> Vec<Script> {
+    let config = &sites.own;
     let mut scripts = Vec::new();
     // An administrator may have granted less than the script, such as single topics of a pattern.
     if !has_findings && options.extras == Extras::default() {
@@ -147,13 +160,48 @@ pub(super) async fn lacking(
             let missing = observed::missing(connected, &account.rights).await;
             if !missing.is_empty() {
                 scripts.push(Script {
-                    missing: missing.in_words(),
+                    missing,
+                    shortcut: shortcut(sites, &account, options),
                     ..Script::new(config, &account, options)
                 });
             }
         }
     }
     scripts
+}
+
+/// The remedy that runs the script of one cluster. `None` with several mirrors: `--side source`
+/// would also select the sources that lack nothing, where new ACLs can lock out other clients.
+fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Option<String> {
+    if sites.own.mirrors.len() > 1 {
+        return None;
+    }
+
+    // `--side` takes "source" and "destination" for sides, whichever cluster has such a name.
+    let is_side = |name: &str| Side::BOTH.iter().any(|side| side.to_string() == name);
+    let name = account.endpoint.name.filter(|name| !is_side(name));
+    let side = name.map_or_else(|| account.endpoint.side.to_string(), quoted);
+
+    let mut command = format!("{} --grants --side {side}", sites.command("check")?);
+    if let Some(site) = &sites.own.site {
+        command += &format!(" --site {}", quoted(site));
+    }
+    if !options.work.is_empty() {
+        command += &format!(" --for {}", options.work.join(","));
+    }
+
+    let tools = account.tools();
+    let Some(usual_file) = tools.admin_file() else {
+        return Some(format!("grant the rights: {command} | sh -e"));
+    };
+    let file = name.map_or_else(
+        || quoted(usual_file),
+        |name| quoted(&format!("{name}-admin.properties")),
+    );
+    Some(format!(
+        "grant the rights, with the client.properties of an administrator as {file}:\n\
+         {command} --admin-config {file} | sh -e"
+    ))
 }
 
 /// The output of `check --grants`.
@@ -254,12 +302,8 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
             continue;
         }
 
-        let side = account.endpoint.side;
-        let server = quoted(account.tools().server());
         let spec = account.rights.strimzi_spec();
-        scripts.push(format!(
-            "---\n# For the KafkaUser at the {side} {server}\n{spec}"
-        ));
+        scripts.push(format!("---\n# For the KafkaUser at {cluster}\n{spec}"));
         if grant_at_controllers(config, &account, options).is_some() {
             notes.push(format!(
                 "the user of [destination.takeover.security] also needs ClusterAction on {cluster}"

@@ -8,7 +8,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
-use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
 
 use super::rights::{Kind, Rights};
 use super::table::{RIGHTS, Resource, When};
@@ -53,10 +53,13 @@ impl Account<'_> {
         Tools::new(&self.endpoint.options()).without_prefix()
     }
 
-    /// The name of the cluster in notes.
+    /// The name of the cluster. Without one, its address tells several sources apart.
     pub(super) fn cluster(&self) -> String {
         let tools = self.tools();
-        format!("the {} {}", tools.side(), tools.server())
+        match self.endpoint.name {
+            Some(name) => name.to_owned(),
+            None => format!("{} {}", tools.name(), quoted(tools.server())),
+        }
     }
 }
 

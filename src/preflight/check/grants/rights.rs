@@ -90,7 +90,7 @@ impl Rights {
     }
 
     /// A text for each resource, such as `Read+Write on topic payments-*`.
-    pub(super) fn in_words(&self) -> Vec<String> {
+    pub(in crate::check) fn in_words(&self) -> Vec<String> {
         let mut texts = Vec::new();
         for ((kind, scope), bits) in self.essential() {
             let resource = match (kind, scope) {
@@ -102,6 +102,25 @@ impl Rights {
             texts.push(format!("{} on {resource}", names(*bits).join("+")));
         }
         texts
+    }
+
+    /// The rights in a few words: each of them if they are few, else the kinds of their resources.
+    pub(in crate::check) fn summary(&self) -> String {
+        const LONGEST_LIST: usize = 80;
+        let list = self.in_words().join(", ");
+        if list.len() <= LONGEST_LIST {
+            return list;
+        }
+
+        let kinds = self.0.keys().map(|(kind, _)| match kind {
+            Kind::Topic => "topics",
+            Kind::Group => "consumer groups",
+            Kind::TransactionalId => "transactions",
+            Kind::Cluster => "the cluster",
+        });
+        let mut kinds: Vec<&str> = kinds.collect();
+        kinds.dedup();
+        format!("rights on {}", kinds.join(", on "))
     }
 
     /// The part of a `KafkaUser` that grants these rights, as YAML.

@@ -36,7 +36,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
         source.timeout,
     )
     .await;
-    let at_source = at_source.map_err(|error| format!("the source: {}", chain(&error)))?;
+    let at_source = at_source.map_err(|error| format!("{}: {}", source.name(), chain(&error)))?;
     let mut at_source = at_source.unwrap_or_default();
 
     // A group without configs matters only if `run` has copied some, which it would then remove.
@@ -48,7 +48,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
     let at_destination =
         read_group_configs(&destination.cluster, &groups, destination.timeout).await;
     let at_destination =
-        at_destination.map_err(|error| format!("the destination: {}", chain(&error)))?;
+        at_destination.map_err(|error| format!("{}: {}", destination.name(), chain(&error)))?;
 
     let claims = pair.states.group_config_claims(&mirror);
     let mut rows = Vec::new();
@@ -62,8 +62,10 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
                 rows.push(unreadable_row(pair, destination, &group, refusal))
             }
             (Ok(_), None) => {
-                let message =
-                    "the destination is older than Kafka 4.0 and has no configs of groups";
+                let message = format!(
+                    "{} is older than Kafka 4.0 and has no configs of groups",
+                    destination.name()
+                );
                 rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
             (Ok(values), Some(Ok(present))) => {

@@ -46,6 +46,8 @@ struct DestinationGroup {
 
 /// The known facts about the commits at the destination.
 struct Commits {
+    /// The name of the destination.
+    cluster: String,
     records: GroupRecords,
     inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     logs: Logs,
@@ -115,7 +117,7 @@ pub(super) async fn rows(
     if !knows_shares {
         for group in shares {
             if groups.remove(&group).is_some() {
-                let message = "the destination does not support share groups";
+                let message = format!("{} does not support share groups", pair.destination.name());
                 rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
         }
@@ -134,7 +136,8 @@ pub(super) async fn rows(
         logs(&destination.cluster, copies.clone(), destination.timeout).await;
     for (leader, error) in silent_leaders {
         let message = format!(
-            "ends of logs at destination broker {leader}: {}",
+            "ends of logs at broker {leader} of {}: {}",
+            pair.destination.name(),
             chain(&error)
         );
         rows.push(pair.note(WHAT, Action::Unknown, message));
@@ -152,6 +155,7 @@ pub(super) async fn rows(
     }
 
     let commits = Commits {
+        cluster: destination.name().to_owned(),
         records,
         inherited,
         logs,
@@ -214,7 +218,11 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
         let response = match response {
             Ok(response) => response,
             Err(error) => {
-                let message = format!("groups of source broker {broker}: {}", chain(&error));
+                let message = format!(
+                    "groups of broker {broker} of {}: {}",
+                    pair.source.name(),
+                    chain(&error)
+                );
                 groups.rows.push(pair.note(WHAT, Action::Unknown, message));
                 continue;
             }
@@ -229,7 +237,7 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                     }
                 }
                 Err(code) => {
-                    let mut remark = format!("at the source: {code}");
+                    let mut remark = format!("at {}: {code}", pair.source.name());
                     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
                         let command = connected.tools.grant(&["Describe"], &["--group", &group]);
                         remark = format!("{remark}; {command}");
@@ -257,8 +265,13 @@ async fn at_destination(
 ) -> Result<AtDestination, String> {
     let requests = connected.metadata.brokers.keys().map(async |broker| {
         let response = of_broker(connected, *broker, &is_needed).await;
-        response
-            .map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))
+        response.map_err(|error| {
+            format!(
+                "groups of broker {broker} of {}: {}",
+                connected.name(),
+                chain(&error)
+            )
+        })
     });
 
     let mut merged = AtDestination {
@@ -308,11 +321,12 @@ fn group_row(
     commits: &Commits,
 ) -> Option<Row> {
     let row = |action| Row::new(mirror, WHAT, &**group, action);
+    let cluster = &commits.cluster;
     let no_offsets = Offsets::new();
     let offsets = match destination.map(|group| &group.offsets) {
         Some(Ok(offsets)) => offsets,
         Some(Err(code)) => {
-            return Some(row(Action::Unknown).remark(format!("at the destination: {code}")));
+            return Some(row(Action::Unknown).remark(format!("at {cluster}: {code}")));
         }
         None => &no_offsets,
     };
@@ -361,7 +375,7 @@ fn group_row(
     }
     if ahead > 0 {
         remarks.push(format!(
-            "{ahead} offsets stay: they are higher at the destination"
+            "{ahead} offsets stay: they are higher at {cluster}"
         ));
     }
 
@@ -370,7 +384,7 @@ fn group_row(
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),
         (committed, _) if is_active => Some(row(Action::Leave).remark(format!(
-            "{committed} offsets differ, but the group has members at the destination, so run \
+            "{committed} offsets differ, but the group has members at {cluster}, so run \
              leaves its offsets alone"
         ))),
         (committed, _) => Some(
@@ -405,6 +419,7 @@ mod tests {
             .map(|partition| (TopicPartition::new("t", partition), 0..=100))
             .collect();
         let commits = Commits {
+            cluster: "the destination".to_owned(),
             records: GroupRecords::new(),
             inherited: BTreeMap::new(),
             logs,

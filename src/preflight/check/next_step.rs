@@ -1,0 +1,42 @@
+//! The last lines of `check` before the first start. Must not judge a row.
+
+use std::env;
+use std::path::Path;
+
+use truemirror_kafka::cluster::tools::quoted;
+use truemirror_terminal::arguments::DEFAULT_CONFIG;
+
+use super::Sites;
+use super::report::{CheckReport, Verdict};
+
+/// A command that reads `file`. It has `--config` only if this shell needs it.
+pub(super) fn command_with_file(name: &str, file: &Path) -> String {
+    let implied = env::var_os("TRUEMIRROR_CONFIG").unwrap_or_else(|| DEFAULT_CONFIG.into());
+    if file == Path::new(&implied) {
+        return format!("truemirror {name}");
+    }
+    format!(
+        "truemirror {name} --config {}",
+        quoted(&file.to_string_lossy())
+    )
+}
+
+/// `None` if the configuration is from no file, so that no command can name it.
+pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
+    if report.has(Verdict::Fail) {
+        let check = sites.command("check")?;
+        return Some(format!("Correct each FAIL, then check again: {check}"));
+    }
+
+    let run = sites.command("run")?;
+    let Some(other) = &sites.other else {
+        return Some(format!("truemirror has not run yet. Start it: {run}"));
+    };
+
+    let mut lines = vec!["truemirror has not run yet. Start it at both sites.".to_owned()];
+    for config in [&sites.own, other] {
+        let site = config.destination.name.as_deref()?;
+        lines.push(format!("  beside {site}: {run} --site {}", quoted(site)));
+    }
+    Some(lines.join("\n"))
+}

@@ -1,0 +1,248 @@
+//! A plan as a list. A table would be too wide in a pipe, and would break commands in a terminal.
+//! Must not change a row.
+
+use std::fmt;
+
+use truemirror_config::Config;
+use truemirror_domain::side::BySide;
+use truemirror_terminal::output::{abridged, grouped};
+
+use super::rows::{ALL, Action, Plan, Row};
+
+/// A longer list of names, and a longer remark, get several lines.
+const WIDTH: usize = 100;
+
+const SHOWN_NAMES: usize = 5;
+
+/// The rows that get an entry of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Equal rows of several topics or groups share an entry, and so do all held configs. Each
+    /// removal of records keeps its own.
+    Folded,
+    EachRow,
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.list(None, Detail::EachRow))
+    }
+}
+
+impl Plan {
+    /// The output of the command. `config` is that of the plan.
+    #[doc(hidden)]
+    pub fn text(&self, config: &Config, detail: Detail) -> String {
+        let pair = match config.mirrors.as_slice() {
+            [mirror] if config.other_site.is_some() => Some(config.cluster_names(mirror)),
+            _ => None,
+        };
+        self.list(pair.as_ref(), detail)
+    }
+
+    /// With the clusters of a `pair`, one heading replaces those of the mirrors.
+    fn list(&self, pair: Option<&BySide<String>>, detail: Detail) -> String {
+        let entries = match detail {
+            Detail::Folded => grouped(&self.rows, Row::likeness),
+            Detail::EachRow => self.rows.iter().map(|row| (row, Vec::new())).collect(),
+        };
+
+        let mut lines = Vec::new();
+        if let Some(BySide {
+            source,
+            destination,
+        }) = pair
+        {
+            lines.push(format!(
+                "The plan of truemirror at {destination}, for the copy from {source}:"
+            ));
+        }
+        let mut last_mirror = None;
+        for (row, others) in &entries {
+            if pair.is_none() && last_mirror != Some(&row.mirror) {
+                lines.push(match row.mirror.as_str() {
+                    ALL => "all mirrors:".to_owned(),
+                    mirror => format!("mirror {mirror}:"),
+                });
+            }
+            last_mirror = Some(&row.mirror);
+            lines.push(entry(row, others));
+        }
+
+        let mut summary = match (self.changes(), self.refused()) {
+            (0, 0) => "nothing to do".to_owned(),
+            (changes, 0) => format!("changes: {changes}"),
+            (changes, refused) => format!("changes: {changes}, refused or unknown: {refused}"),
+        };
+        if entries.len() < self.rows.len() && self.changes() > 0 {
+            summary += " (--verbose shows each)";
+        }
+        lines.push(summary);
+        lines.join("\n")
+    }
+}
+
+/// The lines for `row` and `others`, which have the same likeness.
+fn entry(row: &Row, others: &[&Row]) -> String {
+    let (subject, key) = row.subject();
+    let mut subjects = vec![subject];
+    subjects.extend(others.iter().map(|row| row.subject().0));
+    subjects.dedup();
+
+    let mut names = abridged(&subjects, SHOWN_NAMES);
+    let mut below = Vec::new();
+    if subjects.len() > 1 && names.len() > WIDTH / 2 {
+        names.clear();
+        below.extend(subjects.iter().take(SHOWN_NAMES).map(ToString::to_string));
+        let more = subjects.len().saturating_sub(SHOWN_NAMES);
+        below.extend((more > 0).then(|| format!("and {more} more")));
+    }
+
+    let (mut title, change) = if row.action == Action::Hold && !others.is_empty() {
+        let change = "hold values that an exact copy needs, until a switch or failover";
+        (vec!["configs", &names], change.to_owned())
+    } else {
+        below.extend(remark_lines(&row.remark).into_iter().map(str::to_owned));
+        let kind = if row.is_about_cluster() {
+            "cluster"
+        } else {
+            row.what
+        };
+        (vec![kind, &names, key], change(row))
+    };
+    title.retain(|word| !word.is_empty());
+
+    let mut lines = vec![format!("  {}: {change}", title.join(" "))];
+    lines.append(&mut below);
+    lines.join("\n      ")
+}
+
+fn change(row: &Row) -> String {
+    let action = row.action;
+    match (&row.from, &row.to) {
+        (Some(from), Some(to)) => format!("{action} ({from} -> {to})"),
+        (Some(from), None) => format!("{action} (now {from})"),
+        (None, Some(to)) => format!("{action} ({to})"),
+        (None, None) => action.to_string(),
+    }
+}
+
+/// A long remark gets a line for each of its clauses.
+fn remark_lines(remark: &str) -> Vec<&str> {
+    if remark.len() <= WIDTH {
+        return remark.lines().collect();
+    }
+
+    let mut lines = Vec::new();
+    let mut rest = remark;
+    while let Some((clause, behind)) = first_clause(rest) {
+        lines.extend(clause.lines());
+        rest = behind;
+    }
+    lines.extend(rest.lines());
+    lines
+}
+
+/// Splits at the first semicolon outside of brackets. Nothing behind the first flag of a command
+/// is split, because a quoted name can have a semicolon.
+fn first_clause(text: &str) -> Option<(&str, &str)> {
+    let prose = text.split(" --").next()?;
+    prose.match_indices("; ").find_map(|(place, separator)| {
+        let (clause, behind) = text.split_at_checked(place)?;
+        let is_in_brackets = clause.rfind('(') > clause.rfind(')');
+        (!is_in_brackets).then_some((clause, behind.strip_prefix(separator)?))
+    })
+}
+
+impl Row {
+    /// The topic or group, and the key of its config.
+    fn subject(&self) -> (&str, &str) {
+        match self.what {
+            "config" | "held config" => self.name.split_once(' ').unwrap_or((&self.name, "")),
+            _ => (&self.name, ""),
+        }
+    }
+
+    fn likeness(&self) -> Likeness<'_> {
+        let (subject, key) = self.subject();
+        let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
+        let words = self.remark.split([' ', ':', ',']);
+        let details = Details {
+            subject: removes_records.then_some(subject),
+            key,
+            from: self.from.as_deref(),
+            to: self.to.as_deref(),
+            remark: words.filter(|word| *word != subject).collect(),
+        };
+
+        Likeness {
+            mirror: &self.mirror,
+            what: self.what,
+            action: self.action.to_string(),
+            details: (self.action != Action::Hold).then_some(details),
+        }
+    }
+}
+
+/// Rows with the same likeness share an entry.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Likeness<'r> {
+    mirror: &'r str,
+    what: &'static str,
+    action: String,
+    /// `None` for held configs, which all share an entry.
+    details: Option<Details<'r>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Details<'r> {
+    /// Only a removal of records has its topic here, so that it keeps its row.
+    subject: Option<&'r str>,
+    key: &'r str,
+    from: Option<&'r str>,
+    to: Option<&'r str>,
+    /// The words of the remark, without the name of the topic or group. The released [`Row`] can
+    /// get no field for the kind of its remark, so the words stand in for it.
+    remark: Vec<&'r str>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_and_clauses_get_lines_of_their_own_and_a_command_stays_whole() {
+        let acl = |number| format!("ALLOW READ on TOPIC t{number} (LITERAL) for User:app from *");
+        let mut rows: Vec<Row> = (0..7)
+            .map(|number| Row::new("m", "acl", acl(number), Action::Create))
+            .collect();
+        let command =
+            "kafka-acls.sh --bootstrap-server b:9092 --add --operation Read --group 'a; b'";
+        let remark = format!("it is hidden (here; there); {command}");
+        rows.push(Row::new("m", "group", "g", Action::Unknown).remark(remark));
+
+        let pair = BySide {
+            source: "eu",
+            destination: "us",
+        }
+        .map(str::to_owned);
+        let text = Plan { rows }.list(Some(&pair), Detail::Folded);
+        assert_eq!(
+            Vec::from_iter(text.lines().map(str::trim)),
+            [
+                "The plan of truemirror at us, for the copy from eu:",
+                "acl: create",
+                &acl(0),
+                &acl(1),
+                &acl(2),
+                &acl(3),
+                &acl(4),
+                "and 2 more",
+                "group g: unknown",
+                "it is hidden (here; there)",
+                command,
+                "changes: 7, refused or unknown: 1 (--verbose shows each)",
+            ]
+        );
+    }
+}
