@@ -56,7 +56,7 @@ pub use self::kerberos::{KerberosLogin, Keytab};
 pub use self::key_types::key_types;
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
-pub use self::load::tables_of_way_back;
+pub use self::load::{parse_takeover, tables_of_way_back};
 pub use self::location::{Location, Property, PropertyError, SecretSource};
 pub use self::properties::{
     Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
@@ -118,6 +118,11 @@ impl Config {
             source: name_of(&mirror.source.name, &mirror.source.bootstrap_servers),
             destination: name_of(&self.destination.name, &self.destination.bootstrap_servers),
         }
+    }
+
+    /// The name of the destination, by which the log knows the site.
+    pub fn site_name(&self) -> Option<String> {
+        Some(self.cluster_names(self.mirrors.first()?).destination)
     }
 }
 

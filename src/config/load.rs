@@ -14,6 +14,7 @@ use toml::de::{DeTable, Deserializer};
 use super::document::{Document, Section};
 use super::properties::{Properties, refuse_pipe};
 use super::security_keys::read_security;
+use super::takeover::{Takeover, read_takeover};
 use super::text::decode;
 use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
 
@@ -109,6 +110,13 @@ impl Security {
             Err(_) => Err(errors),
         })
     }
+}
+
+/// Reads the keys of `[destination.takeover]` from `text`; `file` is its name in messages.
+pub fn parse_takeover(file: &str, text: &str) -> Result<Takeover, ConfigErrors> {
+    let (document, root) = Document::parse(file, text)?;
+    read_document(document, &root, read_takeover)?
+        .ok_or_else(|| ConfigErrors::whole_file(file, "the table is incomplete".to_owned()))
 }
 
 /// The tables of the way back of the only mirror in a valid `text`.

@@ -28,6 +28,12 @@ pub fn value(text: &str) -> String {
     quoted
 }
 
+/// A list of texts.
+pub fn list(entries: &[impl ToString]) -> String {
+    let quoted = entries.iter().map(|entry| value(&entry.to_string()));
+    format!("[{}]", quoted.collect::<Vec<_>>().join(", "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,7 +24,7 @@ pub struct ReverseArgs {
     pub mirror: Option<String>,
 }
 
-/// Why there is no configuration for the way back.
+/// The errors of `reverse`.
 #[derive(Debug, thiserror::Error)]
 pub enum ReverseError {
     /// The configuration has errors.
@@ -76,11 +76,11 @@ const NOTES: [(&str, &str); 4] = [
     ),
     (
         "mirror.policy",
-        "# A topic here continues if the source has all of its records, as after a planned \
-         failover. \"recreate\" DELETES each other topic,\n# and copies it from the beginning. \
+        "# A topic here continues if the source has all of its records, as after a \
+         switch. \"recreate\" DELETES each other topic,\n# and copies it from the beginning. \
          Records that only this cluster has go to a topic NAME.diverged.TIME first.\n# truemirror \
          plan shows which topics continue. \"truncate\" removes only these records \
-         (docs/runbook/way-back.md).",
+         (docs/reference/divergence.md).",
     ),
 ];
 
@@ -164,7 +164,7 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
     if forth.get("pair").and_then(Value::as_str).is_none() {
         out.push_str(&format!(
             "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. \
-             Without it only the first failback begins\n# by itself, and each later one needs: \
+             Without it only the first copy back begins\n# by itself, and each later one needs: \
              truemirror start --mirror {back} --all\n"
         ));
     }

@@ -33,7 +33,7 @@ pub struct StrimziArgs {
     pub cluster: String,
 }
 
-/// Why the resources cannot be printed.
+/// The errors of `strimzi`.
 #[derive(Debug, thiserror::Error)]
 pub enum StrimziError {
     /// The configuration has no such mirror.

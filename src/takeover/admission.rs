@@ -71,6 +71,11 @@ enum SetupError {
 
 type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
+/// `None` if truemirror cannot check a login with this mechanism.
+pub(super) fn supported_mechanism(name: &str) -> Option<Mechanism> {
+    Mechanism::from_name(name).filter(|known| *known != Mechanism::OauthBearer)
+}
+
 /// The TLS and the login of our port.
 #[derive(Default)]
 pub(super) struct Admission {
@@ -106,9 +111,7 @@ impl Admission {
         let mut admission = Self::default();
 
         if let Some(mechanism) = &listener.mechanism {
-            let supported =
-                Mechanism::from_name(mechanism).filter(|known| *known != Mechanism::OauthBearer);
-            let Some(supported) = supported else {
+            let Some(supported) = supported_mechanism(mechanism) else {
                 return Err(SetupError::UnsupportedMechanism {
                     listener: Arc::clone(&listener.name),
                     mechanism: Arc::clone(mechanism),

@@ -41,6 +41,24 @@ pub(super) struct ClusterInfo {
     pub(super) cordons: bool,
 }
 
+impl ClusterInfo {
+    /// Refuses a cluster that would place new partitions on truemirror.
+    pub(super) fn check_placement(&self) -> Result<(), TakeoverError> {
+        let listener = &self.listener;
+        if listener.is_shared && !self.cordons {
+            return Err(TakeoverError::Refused(format!(
+                "clients and brokers use the same listener {}, and with a finalized \
+                 metadata.version below 4.3 the cluster would create partitions of new topics on \
+                 truemirror: give the brokers a listener of their own \
+                 (inter.broker.listener.name), or upgrade to Kafka 4.3 and finalize the upgrade \
+                 with kafka-features.sh",
+                listener.name
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// The listener that brokers use among themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokerListener {

@@ -18,6 +18,7 @@ mod group;
 mod load;
 mod logs;
 mod peer;
+pub mod probes;
 mod replicas;
 mod serve;
 mod strays;
@@ -235,17 +236,7 @@ impl Takeover {
             return Err(controllers.denied("BrokerHeartbeat"));
         }
 
-        let listener = &cluster_info.listener;
-        if listener.is_shared && !cluster_info.cordons {
-            return Err(TakeoverError::Refused(format!(
-                "clients and brokers use the same listener {}, and with a finalized \
-                 metadata.version below 4.3 the cluster would create partitions of new topics on \
-                 truemirror: give the brokers a listener of their own \
-                 (inter.broker.listener.name), or upgrade to Kafka 4.3 and finalize the upgrade \
-                 with kafka-features.sh",
-                listener.name
-            )));
-        }
+        cluster_info.check_placement()?;
         Ok(cluster_info)
     }
 

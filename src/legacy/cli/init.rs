@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use truemirror_domain::address::Address;
 use truemirror_domain::side::BySide;
-use truemirror_setup::init::{self as setup, InitError, Servers};
+use truemirror_setup::init::{self as setup, InitError, Servers, TakeoverArgs};
 use truemirror_terminal::arguments::ConfigArgs;
 
 use crate::legacy::config::tables::Config;
@@ -41,6 +41,7 @@ pub struct InitFlags {
     pair: Option<BySide<String>>,
     copy_acls: bool,
     keep_prefix: bool,
+    takeover: TakeoverArgs,
 }
 
 impl From<setup::InitArgs> for InitArgs {
@@ -70,6 +71,7 @@ impl From<setup::InitArgs> for InitFlags {
             pair: args.pair,
             copy_acls: args.copy_acls,
             keep_prefix: args.keep_prefix,
+            takeover: args.takeover,
         }
     }
 }
@@ -128,6 +130,7 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
         pair: flags.pair,
         copy_acls: flags.copy_acls,
         keep_prefix: flags.keep_prefix,
+        takeover: flags.takeover,
     };
 
     let written = setup::init(&args).await?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use truemirror_config::{Server, is_topic_name, split_servers};
 use truemirror_domain::address::{Address, BadAddress};
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::topic_list;
 
@@ -22,10 +22,10 @@ pub struct InitArgs {
     /// With --from: the alias of the cluster to copy to, if the file copies to several
     #[arg(long, value_name = "ALIAS", requires = "from")]
     pub target: Option<String>,
-    /// Brokers of the cluster to copy from, separated by commas
+    /// Brokers of the active cluster, which clients use now, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     pub source: Vec<Servers>,
-    /// Brokers of the cluster to copy to, separated by commas
+    /// Brokers of the standby, which gets the copies, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     pub destination: Vec<Servers>,
     /// A key of [mirror.source.security], such as username=truemirror or
@@ -36,7 +36,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub destination_security: Vec<(String, String)>,
     /// Topics to mirror: names, or regular expressions for whole names, separated by commas;
-    /// repeatable. Without it: all that the source has now
+    /// repeatable. Without it: all that the active cluster has now
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Name of the mirror, for commands and metrics
@@ -45,15 +45,54 @@ pub struct InitArgs {
     /// Replace the configuration file if it exists
     #[arg(long)]
     pub force: bool,
-    /// Write one file for both directions, and give the source and the destination these names
+    /// Write one file for both directions, and name the active cluster and its standby
     #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
     pub pair: Option<BySide<String>>,
-    /// Copy the ACLs of the source, so that applications can work at the destination
+    /// Copy the ACLs, so that applications can work at the standby after a switch
     #[arg(long)]
     pub copy_acls: bool,
     /// With --from: give the copies the names that MirrorMaker 2 gives them, such as eu.orders
     #[arg(long, requires = "from", conflicts_with = "pair")]
     pub keep_prefix: bool,
+    #[command(flatten)]
+    pub takeover: TakeoverArgs,
+}
+
+/// The arguments for `[destination.takeover]` at each site.
+#[derive(Clone, Debug, Default, Args)]
+pub struct TakeoverArgs {
+    /// Controllers of the standby, separated by commas. With them a repair cuts the log in place of
+    /// copying the topic again, and old or transactional topics copy faster
+    #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
+    destination_controllers: Option<Servers>,
+    /// A key of [destination.takeover] at the standby; repeatable. bind=IP:PORT, where its brokers
+    /// reach truemirror, is required. init names the other keys that the cluster needs
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
+    #[arg(requires = "destination_controllers")]
+    destination_takeover: Vec<(String, String)>,
+    /// With --pair: controllers of the active cluster, for the time when it is the standby
+    #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse, requires = "pair")]
+    source_controllers: Option<Servers>,
+    /// With --pair: a key of [destination.takeover] at the active cluster; repeatable
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
+    #[arg(requires = "source_controllers")]
+    source_takeover: Vec<(String, String)>,
+}
+
+impl TakeoverArgs {
+    pub(super) const fn controllers(&self, side: Side) -> Option<&Servers> {
+        match side {
+            Side::Source => self.source_controllers.as_ref(),
+            Side::Destination => self.destination_controllers.as_ref(),
+        }
+    }
+
+    pub(super) fn keys(&self, side: Side) -> &[(String, String)] {
+        match side {
+            Side::Source => &self.source_takeover,
+            Side::Destination => &self.destination_takeover,
+        }
+    }
 }
 
 impl InitArgs {
@@ -105,7 +144,7 @@ fn key_and_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Reads the value of `--pair`.
-pub(super) fn cluster_names(text: &str) -> Result<BySide<String>, String> {
+fn cluster_names(text: &str) -> Result<BySide<String>, String> {
     let names: Vec<&str> = text.split(',').map(str::trim).collect();
     match *names {
         [from, to] if from != to && is_topic_name(from) && is_topic_name(to) => Ok(BySide {

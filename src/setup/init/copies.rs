@@ -11,7 +11,8 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_preflight::plan::{Action, Row, plan};
 use truemirror_terminal::output::counted;
 
-use super::text::{Detected, Draft, shortened, user_topics};
+use super::draft::{Detected, Draft, user_topics};
+use super::text::shortened;
 use super::{InitError, print};
 
 /// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
@@ -39,12 +40,16 @@ pub(super) async fn report(
         renamed.extend(old_names.filter(|name| exists(name)));
     }
 
-    print(&format!("existing copies of mirror {}:\n", mirror.name))?;
+    let source = &draft.source.name;
+    print(&format!(
+        "existing copies from {source} at {}:\n",
+        destination.name
+    ))?;
     let mut lines = Vec::new();
     if !same_names.is_empty() {
         let topics = counted(same_names.len(), "topic");
         print(&format!(
-            "  comparing {topics} with the source, for at most {} s\n",
+            "  comparing {topics} with {source}, for at most {} s\n",
             COMPARISON_TIMEOUT.as_secs()
         ))?;
         let planned = timeout(COMPARISON_TIMEOUT, plan(config, Some(mirror.name.as_str()))).await;
@@ -62,15 +67,15 @@ pub(super) async fn report(
     }
     if !renamed.is_empty() {
         lines.push(format!(
-            "cannot be continued, because their names differ from the source's: {}. truemirror \
-             makes new copies and leaves these alone",
+            "cannot be continued, because their names differ from those at {source}: {}. \
+             truemirror makes new copies and leaves these alone",
             shortened(&renamed)
         ));
     }
     if lines.is_empty() {
         lines.push("none found".to_owned());
     }
-    if draft.source.may_hide_topics || destination.may_hide_topics {
+    if draft.source.may_have_authorizer || destination.may_have_authorizer {
         lines.push(
             "an authorizer can hide topics: after the grants, truemirror plan shows all copies \
              that continue"
@@ -101,8 +106,8 @@ fn report_dropped(
     }
 
     print(&format!(
-        "MirrorMaker 2 copies these topics, and mirror {} does not: {}\n",
-        mirror.name,
+        "MirrorMaker 2 copies these topics of {}, and truemirror does not: {}\n",
+        draft.source.name,
         dropped.join(", ")
     ))
 }

@@ -6,10 +6,15 @@ use truemirror_preflight::mirrors::Endpoint;
 use truemirror_preflight::survey::connect;
 use truemirror_preflight::survey::distance::measure;
 
+use super::names::ClusterName;
 use super::{InitError, print};
 
 /// Prints nothing if the limit is enough, or if the source does not respond.
-pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {
+pub(super) async fn report(
+    config: &Config,
+    mirror: &Mirror,
+    name: &ClusterName,
+) -> Result<(), InitError> {
     let Ok(source) = connect(Endpoint::source(config, mirror)).await else {
         return Ok(());
     };
@@ -20,7 +25,7 @@ pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitE
         return Ok(());
     };
     print(&format!(
-        "distant source of mirror {}:\n  {}\n  {}\n",
-        mirror.name, shortage.found, shortage.remedy
+        "{name} is far from this host:\n  {}\n  {}\n",
+        shortage.found, shortage.remedy
     ))
 }

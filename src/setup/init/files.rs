@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use crate::quoting::value;
+
 /// Everybody may read the configuration, because it has no secrets.
 const FOR_ALL: u32 = 0o644;
 const FOR_THE_OWNER: u32 = 0o600;
@@ -57,6 +59,17 @@ impl Files {
         write(&self.draft(), place, password, FOR_THE_OWNER)?;
         if is_new {
             self.created.push(place.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Removes the new password files that the configuration `text` does not name. They belong to
+    /// answers that the operator has taken back.
+    pub(super) fn remove_unused(&self, text: &str) -> io::Result<()> {
+        for place in &self.created {
+            if !text.contains(&value(&std::path::absolute(place)?.to_string_lossy())) {
+                fs::remove_file(place)?;
+            }
         }
         Ok(())
     }
@@ -119,6 +132,19 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn a_password_that_the_configuration_does_not_name_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut files = Files::beside(&dir.path().join("truemirror.toml")).unwrap();
+        let [used, unused] = ["used", "unused"].map(|name| files.password_path(name));
+        for place in [&used, &unused] {
+            files.write_password(place, "secret").unwrap();
+        }
+
+        files.remove_unused(&format!("file = {used:?}")).unwrap();
+        assert!(used.exists() && !unused.exists());
+    }
 
     #[test]
     fn replacing_needs_consent_and_passwords_stay_only_with_their_configuration() {

@@ -13,6 +13,7 @@ use truemirror_preflight::mirrors::Endpoint;
 use truemirror_preflight::survey::cost::{Costs, estimate};
 use truemirror_preflight::survey::{Pair, connect, state};
 
+use super::names::ClusterName;
 use super::{InitError, print};
 
 /// Time limit for the estimate of one mirror.
@@ -22,10 +23,14 @@ const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(30);
 const SHOWN_TOPICS: usize = 10;
 
 /// Prints nothing if the mirror has no such offsets worth a line.
-pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {
+pub(super) async fn report(
+    config: &Config,
+    mirror: &Mirror,
+    source: &ClusterName,
+) -> Result<(), InitError> {
     let lines = match timeout(ESTIMATE_TIMEOUT, Box::pin(estimate_costs(config, mirror))).await {
         Ok(Some(costs)) => lines_of(costs),
-        Ok(None) | Err(_) => vec!["not estimated: truemirror check shows their time".to_owned()],
+        Ok(None) | Err(_) => vec!["not estimated: truemirror check shows this time".to_owned()],
     };
     if lines.is_empty() {
         return Ok(());
@@ -33,8 +38,7 @@ pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitE
 
     let text = lines.join("\n").replace('\n', "\n  ");
     print(&format!(
-        "offsets without records in mirror {}:\n  {text}\n",
-        mirror.name
+        "time to copy the offsets at which {source} has no record:\n  {text}\n"
     ))
 }
 

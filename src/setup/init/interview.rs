@@ -2,27 +2,58 @@
 //! Must not write the configuration.
 
 use truemirror_config::is_topic_name;
-use truemirror_domain::side::Side;
-use truemirror_kafka::cluster::Metadata;
 use truemirror_terminal::selection::{Selection, literal, topic_list};
 use truemirror_terminal::stdin::StdinError;
 
-use super::arguments::{InitArgs, Servers, cluster_names};
+use super::arguments::{InitArgs, Servers};
 use super::cluster_input::{Given, detect};
+use super::draft::{Detected, Draft, Settings, user_topics};
 use super::files::Files;
 use super::prompt::Prompt;
 use super::request::{Request, Requested};
 use super::security::Keys;
-use super::text::{Detected, Draft, Settings, shortened, user_topics};
-use super::{InitError, old_copies, print};
+use super::text::shortened;
+use super::{InitError, old_copies, print, takeover};
 
-/// The default name of the mirror.
-const DEFAULT_NAME: &str = "source-to-destination";
+/// Asks for the names of the clusters, so that all later questions can use them, and for the way
+/// back. `--pair` and `--from` have decided both.
+pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<(), StdinError> {
+    let ([mirror], None) = (
+        request.mirrors.as_mut_slice(),
+        &request.destination.name.chosen,
+    ) else {
+        return Ok(());
+    };
 
-const WAY_BACK: &str = "Do you want to switch back later? truemirror then runs at both clusters.";
+    let question = "Name of the active cluster, which clients use now";
+    let active = prompt.read(question, Some("main"), checked_name)?;
+    let question = "Name of the standby, which gets the copies";
+    let standby = prompt.read(question, Some("backup"), |name| {
+        if name == active {
+            return Err(format!("{active} is the active cluster: type another name"));
+        }
+        checked_name(name)
+    })?;
+
+    let question = format!(
+        "Do you want to switch back later? truemirror then runs at {active} and at {standby}."
+    );
+    mirror.settings.is_pair = prompt.confirm(&question, "yes")?;
+    mirror.source.name.chosen = Some(active);
+    request.destination.name.chosen = Some(standby);
+    Ok(())
+}
+
+fn checked_name(name: &str) -> Result<String, String> {
+    if is_topic_name(name) {
+        Ok(name.to_owned())
+    } else {
+        Err("allowed: 1 to 249 of the characters a-z A-Z 0-9 . _ -".to_owned())
+    }
+}
 
 /// Decides whether copies get the prefix that MirrorMaker 2 gives them.
-pub(super) fn choose_names(
+pub(super) fn choose_prefix(
     request: &mut Request,
     args: &InitArgs,
     prompt: Option<&Prompt>,
@@ -66,16 +97,16 @@ pub(super) async fn detect_clusters(
     let mut sources = Vec::new();
     let mut previous_keys = Keys::default();
     for mirror in &request.mirrors {
-        let source = detect(Side::Source, &mirror.source, &previous_keys, prompt, files).await?;
-        if let Some(why) = source.why_no_topics() {
-            print(&format!("  {why}\n"))?;
+        let source = detect(&mirror.source, &previous_keys, prompt, files).await?;
+        if let Some(note) = source.no_topics_note() {
+            print(&format!("  {note}\n"))?;
         }
         previous_keys = source.keys.clone();
         sources.push(source);
     }
 
     let given = &request.destination;
-    let mut destination = detect(Side::Destination, given, &previous_keys, prompt, files).await?;
+    let mut destination = detect(given, &previous_keys, prompt, files).await?;
     while let Some(id) = destination.metadata.cluster_id.clone()
         && sources
             .iter()
@@ -90,22 +121,15 @@ pub(super) async fn detect_clusters(
         // Without addresses, `detect` asks for them.
         let given = Given {
             servers: Servers::default(),
-            keys: given.keys.clone(),
+            ..given.clone()
         };
-        destination = detect(
-            Side::Destination,
-            &given,
-            &previous_keys,
-            Some(prompt),
-            files,
-        )
-        .await?;
+        destination = detect(&given, &previous_keys, Some(prompt), files).await?;
     }
 
     Ok((sources, destination))
 }
 
-/// Decides the topics, the way back, the ACLs and the name of one mirror.
+/// Decides the topics, the ACLs and the name of one mirror.
 pub(super) fn draft(
     mirror: &Requested,
     source: Detected,
@@ -113,45 +137,42 @@ pub(super) fn draft(
     args: &InitArgs,
     prompt: Option<&Prompt>,
 ) -> Result<Draft, InitError> {
-    let topics = choose_topics(&mirror.topics, &source.metadata, prompt)?;
+    let topics = choose_topics(&mirror.topics, &source, prompt)?;
     let mut settings = Settings {
-        pair: args.pair.clone(),
         copies_acls: args.copy_acls,
         ..mirror.settings.clone()
     };
 
-    if let Some(prompt) = prompt {
-        if settings.pair.is_none() && mirror.name.is_none() && prompt.confirm(WAY_BACK, "yes")? {
-            let question = "Names of the source and the destination";
-            settings.pair = Some(prompt.read(question, Some("main,backup"), cluster_names)?);
-        }
-        if !settings.copies_acls && source.may_hide_topics && destination.may_hide_topics {
-            let question = "Copy the ACLs, so that applications can work at the destination?";
-            settings.copies_acls = prompt.confirm(question, "yes")?;
-        }
+    if let Some(prompt) = prompt
+        && !settings.copies_acls
+        && source.may_have_authorizer
+        && destination.may_have_authorizer
+    {
+        let question = format!(
+            "Copy the ACLs, so that applications can work at {}?",
+            destination.name
+        );
+        settings.copies_acls = prompt.confirm(&question, "yes")?;
     }
 
-    if settings.pair.is_some()
+    if settings.is_pair
         && let Some(prefix) = &mirror.prefix
     {
         let patterns = old_copies::patterns(prefix, &source.metadata, &destination.metadata);
         if !patterns.is_empty() {
             print(&format!(
                 "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back to \
-                 the source\n",
-                shortened(&patterns)
+                 {}\n",
+                shortened(&patterns),
+                source.name
             ))?;
         }
         settings.exclude.extend(patterns);
     }
 
-    let name = match (&mirror.name, &settings.pair) {
-        (Some(name), _) => name.clone(),
-        (None, Some(names)) => format!("{}-to-{}", names.source, names.destination),
-        (None, None) => choose_mirror_name(prompt)?,
-    };
+    let direction = format!("{}-to-{}", source.name.word(), destination.name.word());
     Ok(Draft {
-        name,
+        name: mirror.name.clone().unwrap_or(direction),
         source,
         topics,
         settings,
@@ -159,32 +180,39 @@ pub(super) fn draft(
     })
 }
 
-fn choose_mirror_name(prompt: Option<&Prompt>) -> Result<String, StdinError> {
-    let Some(prompt) = prompt else {
-        return Ok(DEFAULT_NAME.to_owned());
-    };
+/// Decides on the controllers of each cluster that can be the standby.
+pub(super) async fn choose_controllers(
+    drafts: &mut [Draft],
+    destination: &mut Detected,
+    args: &InitArgs,
+    prompt: Option<&Prompt>,
+    files: &mut Files,
+) -> Result<(), InitError> {
+    if let Some(prompt) = prompt {
+        prompt.show(takeover::BENEFIT)?;
+    }
 
-    let question = "Name of the mirror, for commands and metrics";
-    prompt.read(question, Some(DEFAULT_NAME), |name| {
-        if is_topic_name(name) {
-            Ok(name.to_owned())
-        } else {
-            Err("allowed: 1 to 249 of the characters a-z A-Z 0-9 . _ -".to_owned())
-        }
-    })
+    if let [draft] = drafts
+        && draft.settings.is_pair
+    {
+        draft.source.takeover =
+            takeover::choose(&draft.source, &args.takeover, prompt, files).await?;
+    }
+    destination.takeover = takeover::choose(destination, &args.takeover, prompt, files).await?;
+    Ok(())
 }
 
 /// The expressions for `mirror.topics.include`.
 fn choose_topics(
     given: &[String],
-    source: &Metadata,
+    source: &Detected,
     prompt: Option<&Prompt>,
 ) -> Result<Vec<String>, InitError> {
     if !given.is_empty() {
         return Ok(given.to_vec());
     }
 
-    let names: Vec<&str> = user_topics(source).into_keys().collect();
+    let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
     let all_topics = || names.iter().map(|name| literal(name)).collect();
     let Some(prompt) = prompt else {
         return if names.is_empty() {
@@ -196,10 +224,13 @@ fn choose_topics(
 
     let default = (!names.is_empty()).then(|| format!("all {}", names.len()));
     if default.is_some() {
-        prompt.show(&format!("  topics of the source: {}", shortened(&names)))?;
-    } else {
-        prompt.show("  .* includes all topics, also those of the future")?;
+        prompt.show(&format!(
+            "  topics of {}: {}",
+            source.name,
+            shortened(&names)
+        ))?;
     }
+    prompt.show("  .* includes all topics, also those of the future")?;
 
     let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",

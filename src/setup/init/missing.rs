@@ -3,17 +3,17 @@
 
 use std::io::Read as _;
 
-use truemirror_domain::side::Side;
 use truemirror_security::{Store, store_kind};
 
 use super::files::Files;
+use super::names::Peer;
 use super::prompt::Prompt;
 use super::security::{Keys, MECHANISMS, MissingSetting};
 use super::{InitError, may_replace};
 
-/// The keys of one cluster, and the prompt that completes them.
+/// The keys of one server, and the prompt that completes them.
 pub(super) struct Missing<'a> {
-    pub(super) side: Side,
+    pub(super) peer: &'a Peer,
     /// The defaults of the prompts.
     pub(super) previous_keys: &'a Keys,
     pub(super) keys: &'a mut Keys,
@@ -24,7 +24,7 @@ pub(super) struct Missing<'a> {
 impl Missing<'_> {
     /// Prompts for the keys that a connection lacks.
     pub(super) fn prompt_for(&mut self, missing_setting: MissingSetting) -> Result<(), InitError> {
-        let side = self.side;
+        let name = &self.peer.name;
         match missing_setting {
             MissingSetting::Tls => self.keys.tls = true,
             MissingSetting::Authority => self.ask_for_authority()?,
@@ -37,23 +37,24 @@ impl Missing<'_> {
             }
             MissingSetting::Login | MissingSetting::Mechanism(_) => {
                 self.ask_for_mechanism()?;
-                let question = format!("User at the {side}");
+                let question = format!("User at {name}");
                 let default = self.earlier_answer(&["username"]);
                 self.ask_for_key(
                     "username",
                     &question,
                     default.as_deref().or(Some("truemirror")),
                 )?;
-                self.ask_for_password("password_file", "Password", &format!("{side}-password"))?;
+                self.ask_for_password("password_file", "Password", "password")?;
             }
         }
         Ok(())
     }
 
     fn ask_for_authority(&mut self) -> Result<(), InitError> {
-        let side = self.side;
-        let question =
-            format!("File with the authority of the {side}'s certificates (PEM), or a trust store");
+        let name = &self.peer.name;
+        let question = format!(
+            "File with the authority of the certificates of {name} (PEM), or a trust store"
+        );
         let default = self.earlier_answer(&["ca_file", "truststore_file"]);
         self.keys.remove(&["ca_file", "truststore_"]);
         let file = self.ask_for_key("ca_file", &question, default.as_deref())?;
@@ -62,11 +63,10 @@ impl Missing<'_> {
         if store_of(&file) == Some(Store::Pkcs12) {
             self.keys.remove(&["ca_file"]);
             self.keys.set("truststore_file", &file);
-            let name = format!("{side}-truststore-password");
             self.ask_for_password(
                 "truststore_password_file",
                 "Password of the trust store",
-                &name,
+                "truststore-password",
             )?;
         }
         Ok(())
@@ -82,14 +82,34 @@ impl Missing<'_> {
         if store_of(&file).is_some() {
             self.keys.remove(&["cert_file", "key_file"]);
             self.keys.set("keystore_file", &file);
-            let name = format!("{}-keystore-password", self.side);
             return self.ask_for_password(
                 "keystore_password_file",
                 "Password of the key store",
-                &name,
+                "keystore-password",
             );
         }
 
+        self.ask_for_pem_key()
+    }
+
+    /// The keys of `[destination.takeover.tls]`.
+    pub(super) fn ask_for_server_certificate(&mut self) -> Result<(), InitError> {
+        let question = "File with a certificate for that host, which the brokers trust (PEM)";
+        self.ask_for_key("cert_file", question, None)?;
+        self.ask_for_pem_key()
+    }
+
+    /// The keys of `[destination.takeover.sasl]`.
+    pub(super) fn ask_for_broker_login(&mut self) -> Result<(), InitError> {
+        self.ask_for_key(
+            "username",
+            "User with which the brokers log in to each other",
+            None,
+        )?;
+        self.ask_for_password("password_file", "Password of this user", "password")
+    }
+
+    fn ask_for_pem_key(&mut self) -> Result<(), InitError> {
         let default = self.earlier_answer(&["key_file"]);
         let key = self.ask_for_key("key_file", "File with its key (PEM)", default.as_deref())?;
         if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
@@ -99,8 +119,7 @@ impl Missing<'_> {
     }
 
     fn ask_for_key_password(&mut self) -> Result<(), InitError> {
-        let name = format!("{}-key-password", self.side);
-        self.ask_for_password("key_password_file", "Password of the key", &name)
+        self.ask_for_password("key_password_file", "Password of the key", "key-password")
     }
 
     /// The earlier answer for one of `keys`: of this cluster, or else of the other.
@@ -129,10 +148,10 @@ impl Missing<'_> {
             names
                 .find(|name| name.eq_ignore_ascii_case(answer))
                 .ok_or_else(|| {
-                    let flag = format!("--{}-security", self.side);
+                    let key_prefix = &self.peer.key_prefix;
                     format!(
-                        "type one of the three names; for another login start init with {flag} \
-                         properties_file=FILE"
+                        "type one of the three names; for another login start init with \
+                         {key_prefix}properties_file=FILE"
                     )
                 })
         })?;
@@ -162,7 +181,9 @@ impl Missing<'_> {
 
     /// Stores a password in a file beside the configuration, and sets `key` to this file.
     fn ask_for_password(&mut self, key: &str, question: &str, name: &str) -> Result<(), InitError> {
-        let path = self.files.password_path(name);
+        let path = self
+            .files
+            .password_path(&format!("{}-{name}", self.peer.file_stem));
         let password = self.prompt.password(question)?;
 
         if self.files.is_foreign(&path) {

@@ -4,17 +4,25 @@
 mod arguments;
 mod cluster_input;
 mod copies;
+mod decisions;
 mod distance;
+mod draft;
 mod files;
 mod fill;
 mod interview;
 mod missing;
 mod mm2;
+mod names;
+mod negotiation;
+mod next_steps;
 mod notes;
 mod old_copies;
 mod prompt;
 mod request;
 mod security;
+mod site_text;
+mod takeover;
+mod takeover_keys;
 mod text;
 
 use std::io::{self, Write};
@@ -24,18 +32,21 @@ use std::sync::Arc;
 use truemirror_config::{Config, ConfigErrors};
 use truemirror_domain::address::BadAddress;
 use truemirror_host::boxed;
+use truemirror_kafka::record_format::hide_records;
 use truemirror_preflight::check::unreadable_for_service;
 use truemirror_terminal::output::counted;
 use truemirror_terminal::stdin::StdinError;
 
-pub use self::arguments::{InitArgs, Servers};
+pub use self::arguments::{InitArgs, Servers, TakeoverArgs};
+use self::draft::{Detected, Draft};
 use self::files::Files;
-use self::interview::{choose_names, detect_clusters, draft};
+use self::interview::{choose_controllers, choose_prefix, detect_clusters, draft, name_clusters};
+use self::next_steps::{Site, next_steps};
 use self::prompt::Prompt;
 use self::request::request;
-use self::text::{Detected, Draft, configuration};
+use self::text::configuration;
 
-/// Why `init` wrote no configuration.
+/// The errors of `init`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InitError {
@@ -77,15 +88,15 @@ pub enum InitError {
         remedy: String,
     },
     /// Both addresses lead to one cluster.
-    #[error("source and destination are the same cluster, {id}: correct one of the addresses")]
+    #[error("both addresses lead to the same cluster, {id}: correct one of them")]
     SameCluster {
         /// Its id.
         id: Arc<str>,
     },
     /// There is nothing to include.
     #[error(
-        "the source shows no topics: name the topics with --topics, or include all with --topics \
-         '.*'"
+        "the active cluster shows no topics: name them with --topics, or include all with \
+         --topics '.*'"
     )]
     NoTopics,
     /// The inputs do not make a valid configuration.
@@ -142,27 +153,43 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
         files.write_password(place, text).map_err(refused)?;
     }
 
-    choose_names(&mut request, args, prompt)?;
+    if let Some(prompt) = prompt {
+        name_clusters(&mut request, prompt)?;
+    }
+    choose_prefix(&mut request, args, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
     print(&request.notes.text(&args.imported_files()))?;
 
-    let (sources, destination) = Box::pin(detect_clusters(&request, prompt, &mut files)).await?;
+    let (sources, mut destination) =
+        Box::pin(detect_clusters(&request, prompt, &mut files)).await?;
     let mut drafts = Vec::new();
     for (mirror, source) in request.mirrors.iter().zip(sources) {
         drafts.push(draft(mirror, source, &destination, args, prompt)?);
     }
+    Box::pin(choose_controllers(
+        &mut drafts,
+        &mut destination,
+        args,
+        prompt,
+        &mut files,
+    ))
+    .await?;
 
     let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text, None)?;
+    let sites = sites(path, &text, &drafts, &destination)?;
+    files.remove_unused(&text).map_err(refused)?;
     files.write_config(&text, exists).map_err(refused)?;
 
-    report_mirrors(path, &config, &drafts).await?;
+    // The comparison of existing copies and the check can quote records.
+    hide_records(config.log.hide_records);
+    report_mirrors(path, &config, &drafts, &destination).await?;
     if let Some(from) = args.from.first() {
         let login_file = request.logins.as_ref().map_or(from, |(file, _)| file);
         report_import(login_file, &config, &drafts, &destination).await?;
     }
     print(&unreadable_for_service(&config, path))?;
-    print_next_steps(path, &drafts)?;
+    print(&next_steps(path, &sites, &drafts, &destination))?;
 
     let wants_check = match prompt {
         Some(prompt) => prompt.confirm("Run truemirror check now? It changes nothing.", "yes")?,
@@ -171,17 +198,60 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     Ok(wants_check.then_some(config))
 }
 
-/// Prints the mirrors of the written file, and what will make them slow.
-async fn report_mirrors(path: &Path, config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
-    let path = path.display();
+/// Reads `text` as the process at each site will.
+fn sites<'a>(
+    path: &Path,
+    text: &str,
+    drafts: &'a [Draft],
+    destination: &'a Detected,
+) -> Result<Vec<Site<'a>>, ConfigErrors> {
+    let site = |cluster, name: Option<&str>| {
+        let config = Config::parse(&path.display().to_string(), text, name)?;
+        Ok(Site { cluster, config })
+    };
+
+    match drafts {
+        [draft] if draft.settings.is_pair => [destination, &draft.source]
+            .into_iter()
+            .map(|cluster| site(cluster, cluster.name.chosen.as_deref()))
+            .collect(),
+        _ => Ok(vec![site(destination, None)?]),
+    }
+}
+
+/// Prints the mirrors of the written file, its decisions, and what will make the copy slow.
+async fn report_mirrors(
+    path: &Path,
+    config: &Config,
+    drafts: &[Draft],
+    destination: &Detected,
+) -> Result<(), InitError> {
     for (mirror, draft) in config.mirrors.iter().zip(drafts) {
         let topics = counted(copies::copy_names(mirror, draft).len(), "topic");
-        print(&format!("wrote {path}: mirror {}, {topics}\n", mirror.name))?;
+        // Without a pair, commands need the name of the mirror.
+        let subject = if draft.settings.is_pair {
+            format!(
+                "{} is active, {} is its standby",
+                draft.source.name, destination.name
+            )
+        } else {
+            format!("mirror {}", mirror.name)
+        };
+        let visible = if draft.source.may_have_authorizer {
+            " visible so far"
+        } else {
+            ""
+        };
+        print(&format!(
+            "wrote {}: {subject}, {topics}{visible}\n",
+            path.display()
+        ))?;
     }
+    print(&decisions::summary(drafts, destination))?;
 
-    for mirror in &config.mirrors {
-        fill::report(config, mirror).await?;
-        Box::pin(distance::report(config, mirror)).await?;
+    for (mirror, draft) in config.mirrors.iter().zip(drafts) {
+        fill::report(config, mirror, &draft.source.name).await?;
+        Box::pin(distance::report(config, mirror, &draft.source.name)).await?;
     }
     Ok(())
 }
@@ -204,23 +274,6 @@ async fn report_import(
         print(&format!(
             "keep {file}: truemirror reads TLS and logins from it\n"
         ))?;
-    }
-    Ok(())
-}
-
-fn print_next_steps(path: &Path, drafts: &[Draft]) -> Result<(), InitError> {
-    let path = path.display();
-    print(&format!("next:  truemirror check --config {path}\n"))?;
-
-    let run = format!("       truemirror run --config {path}");
-    let pair = drafts
-        .first()
-        .and_then(|draft| draft.settings.pair.as_ref());
-    let Some(sites) = pair else {
-        return print(&format!("{run}\n"));
-    };
-    for (_, site) in sites.iter() {
-        print(&format!("{run} --site {site}   # beside {site}\n"))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What `init` tells about the settings of MirrorMaker 2 that it does not take as they are. Must
+//! The notes on the settings of MirrorMaker 2 that `init` does not take as they are. Must
 //! not know a setting.
 
 /// Whether the operator has to read a note.
@@ -28,6 +28,11 @@ impl Notes {
 
     pub(super) fn mention(&mut self, subject: &str, reason: &str) {
         self.add(Weight::Harmless, subject, reason);
+    }
+
+    /// Notes a key whose value an argument replaces.
+    pub(super) fn replaced(&mut self, key: &str, flag: &str) {
+        self.warn(key, &format!("{flag} replaces its value"));
     }
 
     pub(super) fn add(&mut self, weight: Weight, subject: &str, reason: &str) {

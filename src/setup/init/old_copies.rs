@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_terminal::selection::literal;
 
-use super::text::user_topics;
+use super::draft::user_topics;
 
 /// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of
 /// each copy.

@@ -3,6 +3,9 @@
 use truemirror_terminal::stdin::{Input, StdinError, write_prompt};
 use zeroize::Zeroizing;
 
+/// The answer that leaves out something optional.
+pub(super) const NONE: &str = "none";
+
 /// An interactive terminal.
 pub(super) struct Prompt(Input);
 
@@ -42,6 +45,17 @@ impl Prompt {
                 Err(error) => self.show(&format!("  {error}"))?,
             }
         }
+    }
+
+    /// Like [`Self::read`], with [`NONE`] as the default.
+    pub(super) fn optional<T>(
+        &self,
+        question: &str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, StdinError> {
+        self.read(question, Some(NONE), |answer| {
+            (answer != NONE).then(|| parse(answer)).transpose()
+        })
     }
 
     /// Prompts for yes or no. An empty input means `default`.

@@ -4,18 +4,19 @@
 use std::path::{Path, PathBuf};
 
 use truemirror_config::{Properties, resolved};
-use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::side::Side;
 use truemirror_terminal::selection::Selection;
 
 use super::InitError;
 use super::arguments::{InitArgs, Servers};
-use super::cluster_input::{Given, flag};
+use super::cluster_input::Given;
+use super::draft::Settings;
 use super::mm2::cluster::Cluster;
 use super::mm2::strimzi::Login;
 use super::mm2::{self, input};
+use super::names::{ClusterName, flag};
 use super::notes::Notes;
 use super::security::Keys;
-use super::text::Settings;
 
 /// All that is known before the first connection.
 #[derive(Debug)]
@@ -54,7 +55,10 @@ fn request_of_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
         name: args.mirror.clone(),
         source: given(Side::Source, args),
         topics,
-        settings: Settings::default(),
+        settings: Settings {
+            is_pair: args.pair.is_some(),
+            ..Settings::default()
+        },
         prefix: None,
     };
     Request {
@@ -99,6 +103,11 @@ fn request_of_import(
     let mut unread = Vec::new();
     let mut join_cluster = |side, cluster: Cluster| {
         let mut given = given(side, args);
+        let name = given.name.chosen.get_or_insert_with(|| cluster.name());
+        if *name != cluster.name() {
+            notes.mention(&cluster.alias, &format!("--pair calls this cluster {name}"));
+        }
+
         if let Some(login) = input
             .logins
             .iter()
@@ -111,6 +120,8 @@ fn request_of_import(
         if given.servers.addresses.is_empty() {
             let remedy = |why| refused(format!("{why}; give the addresses with {}", flag(side)));
             given.servers.addresses = cluster.servers.map_err(remedy)?;
+        } else if let Some(key) = &cluster.servers_key {
+            notes.replaced(key, flag(side));
         }
         Ok::<_, InitError>(given)
     };
@@ -123,17 +134,13 @@ fn request_of_import(
         } else {
             topics.to_vec()
         };
-        let aliases = BySide {
-            source: flow.source.name(),
-            destination: import.target.name(),
-        };
-        let name = format!("{}-to-{}", aliases.source, aliases.destination);
+        let name = format!("{}-to-{}", flow.source.name(), import.target.name());
         mirrors.push(Requested {
             name: args.mirror.clone().or(Some(name)),
             source: join_cluster(Side::Source, flow.source)?,
             topics,
             settings: Settings {
-                aliases: Some(aliases),
+                is_pair: args.pair.is_some(),
                 ..flow.settings
             },
             prefix: flow.prefix,
@@ -173,7 +180,13 @@ fn given(side: Side, args: &InitArgs) -> Given {
     if servers.addresses.is_empty() && args.from.is_empty() {
         servers = servers_of_properties_file(&keys).unwrap_or(servers);
     }
-    Given { servers, keys }
+
+    let chosen = args.pair.as_ref().map(|names| names[side].clone());
+    Given {
+        name: ClusterName { side, chosen },
+        servers,
+        keys,
+    }
 }
 
 /// The `bootstrap.servers` of the client's file that the keys name.

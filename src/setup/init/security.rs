@@ -157,7 +157,12 @@ impl Keys {
         if self.given.is_some() || self.properties_file().is_none() {
             lines = format!("protocol = {}\n", quoting::value(self.protocol()));
         }
+        lines + &self.entry_lines()
+    }
 
+    /// The lines without the protocol.
+    pub(super) fn entry_lines(&self) -> String {
+        let mut lines = String::new();
         for (name, text) in &self.entries {
             let is_list = LISTS.contains(&&**name) && text.starts_with('[');
             let value = if is_list || name == "verify_hostname" {
@@ -194,8 +199,8 @@ pub(super) enum MissingSetting {
 }
 
 impl MissingSetting {
-    /// The arguments that give it. `flag` is the option for the cluster.
-    pub(super) fn remedy(self, flag: &str) -> String {
+    /// The arguments that give it. `key_prefix` stands in front of each key.
+    pub(super) fn remedy(self, key_prefix: &str) -> String {
         let pairs: &[&str] = match self {
             Self::Tls => &["protocol=SSL"],
             Self::Login => &["username=NAME", "password_file=FILE"],
@@ -204,7 +209,10 @@ impl MissingSetting {
             Self::Certificate => &["cert_file=FILE", "key_file=FILE"],
             Self::KeyPassword => &["key_password_file=FILE"],
         };
-        let pairs: Vec<String> = pairs.iter().map(|pair| format!("{flag} {pair}")).collect();
+        let pairs: Vec<String> = pairs
+            .iter()
+            .map(|pair| format!("{key_prefix}{pair}"))
+            .collect();
         pairs.join(" ")
     }
 }
@@ -217,7 +225,7 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
 
     let source = match error {
         ClusterError::ClosedAtOnce { .. } => return Some(MissingSetting::Login),
-        ClusterError::Connect { source, .. } => last_error(source),
+        ClusterError::Connect { source, .. } => source.decisive(),
         _ => return None,
     };
 
@@ -251,16 +259,6 @@ fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
         UnusablePart::KeyPassword => MissingSetting::KeyPassword,
         UnusablePart::Identity => MissingSetting::Certificate,
     })
-}
-
-/// The error of the broker that was tried last.
-fn last_error(error: &ConnectError) -> &ConnectError {
-    match error {
-        ConnectError::Nobody {
-            last: Some(error), ..
-        } => last_error(error),
-        _ => error,
-    }
 }
 
 /// The safest mechanism with a password among those that a broker offers. The released

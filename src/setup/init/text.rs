@@ -1,109 +1,18 @@
 //! The text of the configuration that `init` writes. Must not read or write files.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use truemirror_config::{NamePatterns, TopicFilter};
 use truemirror_coordinator::TopicSelector;
-use truemirror_domain::address::Address;
-use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::selection::TopicSelection;
-use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_terminal::output::{abridged, counted};
 
-use super::security::Keys;
-use crate::quoting::{key, value};
+use super::decisions;
+use super::draft::{Detected, Draft};
+use super::site_text::{one_way_tables, pair_tables, process_tables, takeover_lines};
+use crate::quoting::{list, value};
 
 const NAMES_PER_COMMENT: usize = 20;
-
-/// One cluster: its connection settings and its metadata.
-#[derive(Debug)]
-pub(super) struct Detected {
-    pub(super) servers: Vec<Address>,
-    pub(super) keys: Keys,
-    pub(super) metadata: Arc<Metadata>,
-    /// Kafka's name of the security protocol.
-    pub(super) protocol: &'static str,
-    /// The principal, if the broker does not map it.
-    pub(super) principal: String,
-    /// The cluster has an authorizer, or does not say that it has none.
-    pub(super) may_hide_topics: bool,
-}
-
-impl Detected {
-    /// The cluster in one line.
-    pub(super) fn summary(&self) -> String {
-        let id = self.metadata.cluster_id.as_deref().unwrap_or("without id");
-        format!(
-            "cluster {id}, {}, {}",
-            counted(self.metadata.brokers.len(), "broker"),
-            self.protocol
-        )
-    }
-
-    /// Why the source shows no topic that a mirror can have; `None` if it shows one.
-    pub(super) fn why_no_topics(&self) -> Option<String> {
-        if !user_topics(&self.metadata).is_empty() {
-            return None;
-        }
-
-        Some(if self.may_hide_topics {
-            format!(
-                "the source shows no topics: it has an authorizer, which hides each topic on \
-                 which {} lacks the right Describe. truemirror check prints the commands that \
-                 grant the rights for the topics of the configuration",
-                self.principal
-            )
-        } else {
-            "the source has no topics but internal ones; it has no authorizer that could hide some"
-                .to_owned()
-        })
-    }
-}
-
-/// One mirror of the configuration.
-#[derive(Debug)]
-pub(super) struct Draft {
-    pub(super) name: String,
-    pub(super) source: Detected,
-    /// Patterns.
-    pub(super) topics: Vec<String>,
-    pub(super) settings: Settings,
-    /// The text in front of the names of MirrorMaker 2's copies.
-    pub(super) prefix: Option<String>,
-}
-
-/// Further keys of a mirror. An empty list and `None` leave the default.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Settings {
-    pub(super) refresh_seconds: Option<u32>,
-    pub(super) exclude: Vec<String>,
-    pub(super) config_exclude: Vec<String>,
-    pub(super) replication_factor: Option<u32>,
-    pub(super) skips_groups: bool,
-    pub(super) groups: Vec<String>,
-    pub(super) groups_exclude: Vec<String>,
-    pub(super) groups_seconds: Option<u32>,
-    /// The names of the source and the destination of a pair.
-    pub(super) pair: Option<BySide<String>>,
-    /// The names that MirrorMaker 2 has for the clusters. Those of a pair win.
-    pub(super) aliases: Option<BySide<String>>,
-    pub(super) starts_at_end: bool,
-    pub(super) copies_acls: bool,
-    pub(super) prefix: Option<String>,
-    /// The topics that MirrorMaker 2 copies.
-    pub(super) copied_today: TopicFilter,
-}
-
-/// The topics of the source that a mirror can have. Names with two underscores in front belong to
-/// programs, such as truemirror.
-pub(super) fn user_topics(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
-    let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
-    topics
-        .filter(|(name, topic)| may_be_mirrored(name, topic.is_internal) && !name.starts_with("__"))
-        .collect()
-}
 
 /// The configuration of the mirrors to one destination.
 pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String {
@@ -111,14 +20,19 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
     let brokers: Vec<String> = brokers
         .map(|(id, node)| format!("{id} at {}", node.address))
         .collect();
-    let name = mirrors
-        .first()
-        .map(|draft| name_line(draft, Side::Destination))
-        .unwrap_or_default();
+
+    // A pair has these keys in the table of each site.
+    let is_pair = mirrors.iter().any(|draft| draft.settings.is_pair);
+    let takeover = if is_pair {
+        String::new()
+    } else {
+        takeover_lines(destination, "takeover.")
+    };
+    let last_tables = if is_pair { pair_tables } else { one_way_tables };
     let mirrors: Vec<String> = mirrors
         .iter()
         .map(|draft| {
-            mirror_tables(draft) + &acl_table(draft, destination) + &site_tables(draft, destination)
+            mirror_tables(draft) + &acl_table(draft, destination) + &last_tables(draft, destination)
         })
         .collect();
 
@@ -126,13 +40,16 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
 # After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
 
-[destination]   # truemirror copies to {to}
+{process}
+[destination]   # the standby at the first start: {to}
 {name}bootstrap_servers = {to_servers}
 # broker_id = 1   # for one process beside each broker: the id of its broker. Here: {brokers}
-
+{takeover}
 [destination.security]
 {to_keys}
 {mirrors}"#,
+        process = process_tables(),
+        name = name_line(destination),
         to = comment(&destination.summary()),
         to_servers = list(&destination.servers),
         brokers = comment(&shortened(&brokers)),
@@ -165,11 +82,15 @@ fn mirror_tables(draft: &Draft) -> String {
         ),
     ]);
 
+    let interval = settings.groups_seconds.map(|number| {
+        seconds(number)
+            + "   # without this key, the commits of busy groups are copied every second"
+    });
     let mut groups = lines([
         ("sync", settings.skips_groups.then(|| "false".to_owned())),
         ("include", patterns(&settings.groups)),
         ("exclude", patterns(&settings.groups_exclude)),
-        ("interval", settings.groups_seconds.map(seconds)),
+        ("interval", interval),
     ]);
     if !groups.is_empty() {
         groups.insert_str(0, "\n[mirror.groups]\n");
@@ -177,16 +98,17 @@ fn mirror_tables(draft: &Draft) -> String {
 
     format!(
         r#"[[mirror]]
-name = {name}   # in commands and metrics
+name = {name}   # in metrics, and for --mirror
 {refresh}
-[mirror.source]   # truemirror copies from {from}
+[mirror.source]   # the active cluster at the first start: {from}
 {from_name}bootstrap_servers = {from_servers}
 {cluster_id}
 [mirror.source.security]
 {from_keys}
 [mirror.topics]
-on_unselected = "keep"   # a topic that drops out of include stays read-only until truemirror stop
-{topic_keys}# Regular expressions that match whole names. ".*" also includes topics of the future.
+on_unselected = "keep"   # a topic that drops out of include gets no more records, and its copy stays read-only
+{topic_keys}# {new_topics}
+# Each entry is a regular expression for whole names. ".*" includes all topics, also those of the future.
 include = [
 {included}]
 {left_out}{groups}"#,
@@ -196,78 +118,25 @@ include = [
             settings.refresh_seconds.map(seconds)
         )]),
         from = comment(&source.summary()),
-        from_name = name_line(draft, Side::Source),
+        from_name = name_line(source),
         from_servers = list(&source.servers),
         cluster_id = cluster_id.unwrap_or_default(),
         from_keys = source.keys.lines(),
+        new_topics = decisions::new_topics(draft),
         included = included(draft),
         left_out = left_out(draft),
     )
 }
 
-fn name_line(draft: &Draft, side: Side) -> String {
-    let Settings { pair, aliases, .. } = &draft.settings;
-    let names = pair.as_ref().or(aliases.as_ref());
-    lines([("name", names.map(|names| value(&names[side])))])
+fn name_line(cluster: &Detected) -> String {
+    lines([("name", cluster.name.chosen.as_deref().map(value))])
 }
 
-/// Without `--copy-acls`, the table is a comment if both clusters may have an authorizer.
+/// The table is a comment if the ACLs are not copied.
 fn acl_table(draft: &Draft, destination: &Detected) -> String {
-    let comment_mark = if draft.settings.copies_acls {
-        ""
-    } else if draft.source.may_hide_topics && destination.may_hide_topics {
-        "# "
-    } else {
-        return String::new();
-    };
-    format!(
-        "\n{comment_mark}[mirror.acls]   # copies the ACLs, so that applications can work after a \
-         switch\n{comment_mark}include = [\"*\"]\n"
-    )
-}
-
-/// The tables that make the file that of a pair.
-fn site_tables(draft: &Draft, destination: &Detected) -> String {
-    let Some(names) = &draft.settings.pair else {
-        return String::new();
-    };
-    let from = key(&names.source);
-    let to = key(&names.destination);
-
-    let fence = if draft.source.may_hide_topics || destination.may_hide_topics {
-        "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from writing \
-         to the standby\n"
-    } else {
-        ""
-    };
-
-    // If both sites run on this host, the second one needs other ports.
-    let mut servers = draft.source.servers.iter().chain(&destination.servers);
-    let is_one_host =
-        servers.all(|server| ["localhost", "127.0.0.1", "::1"].contains(&&*server.host));
-
-    let keys = lines([
-        (
-            "mirror.source.cluster_id",
-            destination.metadata.cluster_id.as_deref().map(value),
-        ),
-        (
-            "listener.bind",
-            is_one_host.then(|| value("127.0.0.1:9496")),
-        ),
-        ("http.bind", is_one_host.then(|| value("127.0.0.1:9497"))),
-    ]);
-
-    format!(
-        r"{fence}
-# Both sites run this file. At {from}, source and destination change places. These tables have the keys that differ.
-# After an unplanned failover, truemirror saves the records that only the standby has in a rescue topic. It then copies such a
-# topic again. With [site.NAME.destination.takeover] it only removes these records.
-[site.{to}]
-
-[site.{from}]
-{keys}"
-    )
+    let decision = decisions::acls(draft, destination);
+    let mark = if draft.settings.copies_acls { "" } else { "# " };
+    format!("\n# {decision}\n{mark}[mirror.acls]\n{mark}include = [\"*\"]\n")
 }
 
 /// A line for each key that has a value.
@@ -276,11 +145,6 @@ fn lines<'k>(keys: impl IntoIterator<Item = (&'k str, Option<String>)>) -> Strin
     lines
         .filter_map(|(key, value)| Some(format!("{key} = {}\n", value?)))
         .collect()
-}
-
-fn list(entries: &[impl ToString]) -> String {
-    let quoted = entries.iter().map(|entry| value(&entry.to_string()));
-    format!("[{}]", quoted.collect::<Vec<_>>().join(", "))
 }
 
 /// An invalid pattern matches nothing. Parsing the configuration reports it later.
@@ -357,12 +221,20 @@ fn left_out(draft: &Draft) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use truemirror_config::Config;
+    use truemirror_domain::address::Address;
+    use truemirror_domain::side::Side;
     use truemirror_domain::types::{BrokerId, LeaderEpoch};
-    use truemirror_kafka::cluster::{Node, PartitionMetadata};
+    use truemirror_kafka::cluster::{Metadata, Node, PartitionMetadata, TopicMetadata};
+    use truemirror_takeover::probes::Support;
     use truemirror_wire::error_code::ErrorCode;
 
     use super::*;
+    use crate::init::draft::{Settings, user_topics};
+    use crate::init::names::ClusterName;
+    use crate::init::security::Keys;
 
     fn found(host: &str, id: &str, topics: &[(&str, i32)]) -> Detected {
         let address: Address = format!("{host}:9092").parse().unwrap();
@@ -393,6 +265,10 @@ mod tests {
             topics: topics.collect(),
         };
         Detected {
+            name: ClusterName {
+                side: Side::Source,
+                chosen: Some(host.to_owned()),
+            },
             servers: vec![address],
             keys: Keys::new(&[
                 ("username".into(), "it's".into()),
@@ -401,7 +277,9 @@ mod tests {
             metadata: Arc::new(metadata),
             protocol: "SASL_PLAINTEXT",
             principal: "User:it's".to_owned(),
-            may_hide_topics: true,
+            may_have_authorizer: true,
+            takeover_support: Support::Unknown,
+            takeover: None,
         }
     }
 
@@ -419,7 +297,7 @@ mod tests {
         let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
         assert_eq!(names, ["orders-eu", "orders.eu", "payments"]);
 
-        assert_eq!(source.why_no_topics(), None);
+        assert_eq!(source.no_topics_note(), None);
         let draft = Draft {
             name: "a-to-b".to_owned(),
             source,
@@ -463,7 +341,7 @@ mod tests {
             prefix: None,
         };
         let settings = Settings {
-            pair: None,
+            is_pair: false,
             copies_acls: false,
             refresh_seconds: Some(5),
             exclude: texts(r".*\.tmp"),
@@ -494,10 +372,10 @@ mod tests {
     #[test]
     fn a_source_without_topics_is_explained() {
         let mut source = found("eu", "one", &[("__consumer_offsets", 1)]);
-        let why = source.why_no_topics().unwrap();
+        let why = source.no_topics_note().unwrap();
         assert!(why.contains("User:it's lacks the right Describe"), "{why}");
-        source.may_hide_topics = false;
-        assert!(source.why_no_topics().unwrap().contains("no authorizer"));
+        source.may_have_authorizer = false;
+        assert!(source.no_topics_note().unwrap().contains("no authorizer"));
     }
 
     #[test]

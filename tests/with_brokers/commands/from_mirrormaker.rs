@@ -52,11 +52,12 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
         "tasks.max: truemirror needs no Kafka Connect\n",
         &format!("  can be continued: {equal}\n"),
         &format!("  {shifted} cannot be continued: "),
-        &format!("their names differ from the source's: eu.{renamed}."),
+        &format!("their names differ from those at eu: eu.{renamed}."),
     ] {
         assert!(printed.contains(wanted), "{wanted}: {printed}");
     }
     assert!(!printed.contains("authorizer"), "{printed}");
+    assert!(!printed.contains("\"key-"), "{printed}");
     let config = Config::load(&file, None).unwrap();
     let groups = &config.mirrors[0].groups.filter;
     assert!(groups.matches(&format!("{equal}-1")) && !groups.matches("other"));
@@ -85,7 +86,7 @@ async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
 
     let (_, way_back) = offline("plan", &file, &["--site", "eu"]).await;
     assert!(
-        way_back.contains("us-to-eu") && !way_back.contains(&old_copy),
+        way_back.contains("at eu, for the copy from us") && !way_back.contains(&old_copy),
         "{way_back}"
     );
 
@@ -280,6 +281,8 @@ mod long {
             printed.contains("User:mirror lacks the right Describe"),
             "{printed}"
         );
+        let grant = "--grants --side eu --admin-config eu-admin.properties | sh -e\n";
+        assert!(printed.contains(grant), "{printed}");
         let written = std::fs::read_to_string(&file).unwrap();
         assert!(
             !written.contains(PASSWORD) && !printed.contains(PASSWORD),

@@ -29,9 +29,9 @@ async fn init(file: &Path, arguments: &[&str]) -> Output {
     tokio::time::timeout(HANG, run).await.unwrap().unwrap()
 }
 
-/// What `init` wrote, which loads, with ports and names of our own behind it: other tests share the
+/// The file of `init`, which loads, with ports and names of our own behind it: other tests share the
 /// clusters and this machine.
-fn with_own_names(file: &Path, topic: &str) -> String {
+pub(crate) fn with_own_names(file: &Path, topic: &str) -> String {
     Config::load(file, None).unwrap_or_else(|faults| panic!("{faults}"));
     let written = std::fs::read_to_string(file).unwrap();
     let state = state_topic(&[topic]);
@@ -178,52 +178,13 @@ sys.stdout.buffer.write(seen)
 sys.exit(child.wait())
 "#;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
-    let secure = tls_pair().await;
-    let login = login_pair().await;
-    let topic = unique("init-asked");
-    secure.source.create_topic(&topic, 1, 1, &[]).await;
-    let us = secure.authority.issue("truemirror", &[]);
-    let path = |path: &Path| path.display().to_string();
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("truemirror.toml");
-    let answers = [
-        ("Source, the cluster to copy from", "127.0.0.1"),
-        ("is not host:port", &secure.source.bootstrap()),
-        ("A client.properties for the source", ""),
-        ("authority of the source's", "/no/such/file"),
-        // A file without a certificate, and the certificate of somebody else.
-        ("No such file", &path(&us.key_file)),
-        ("authority of the source's", &path(&us.cert_file)),
-        ("not trusted here", &path(&secure.authority.ca_file())),
-        ("our certificate (PEM)", &path(&us.cert_file)),
-        ("its key (PEM)", &path(&us.key_file)),
-        (
-            "Destination, the cluster to copy to",
-            &login.destination.bootstrap(),
-        ),
-        ("A client.properties for the destination", ""),
-        ("SASL mechanism", "scram"),
-        ("type one of the three names", "plain"),
-        ("User at the destination [truemirror]", "mirror"),
-        ("Password", "wrong"),
-        // User and password stay.
-        ("does not offer PLAIN", ""),
-        ("was refused", ""),
-        ("User at the destination [mirror]", ""),
-        ("Password", PASSWORD),
-        ("Topics to mirror", &topic),
-        ("switch back later", "no"),
-        ("Name of the mirror", "a b"),
-        ("allowed: 1 to 249", "asked"),
-        ("Run truemirror check now?", "no"),
-    ];
+/// Runs `init` at a terminal, where it must succeed. Returns all that the terminal showed.
+pub(super) async fn typed(file: &Path, answers: &[(&str, &str)]) -> String {
     let command = [
         env!("CARGO_BIN_EXE_truemirror"),
         "init",
         "--config",
-        &path(&file),
+        file.to_str().unwrap(),
     ];
     let mut typist = Command::new("python3");
     typist.args(["-c", TYPIST, &command.join("\x1f")]);
@@ -236,11 +197,56 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     let output = output.unwrap().unwrap();
     let seen = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{seen}");
+    seen
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
+    let secure = tls_pair().await;
+    let login = login_pair().await;
+    let topic = unique("init-asked");
+    secure.source.create_topic(&topic, 1, 1, &[]).await;
+    let us = secure.authority.issue("truemirror", &[]);
+    let path = |path: &Path| path.display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("truemirror.toml");
+    let answers = [
+        ("Name of the active cluster", "a b"),
+        ("allowed: 1 to 249", "eu"),
+        ("Name of the standby", "eu"),
+        ("type another name", "us"),
+        ("switch back later", "no"),
+        ("Brokers of eu", "127.0.0.1"),
+        ("is not host:port", &secure.source.bootstrap()),
+        ("A client.properties for eu", ""),
+        ("authority of the certificates of eu", "/no/such/file"),
+        // A file without a certificate, and the certificate of somebody else.
+        ("No such file", &path(&us.key_file)),
+        ("authority of the certificates of eu", &path(&us.cert_file)),
+        ("not trusted here", &path(&secure.authority.ca_file())),
+        ("our certificate (PEM)", &path(&us.cert_file)),
+        ("its key (PEM)", &path(&us.key_file)),
+        ("Brokers of us", &login.destination.bootstrap()),
+        ("A client.properties for us", ""),
+        ("SASL mechanism", "scram"),
+        ("type one of the three names", "plain"),
+        ("User at us [truemirror]", "mirror"),
+        ("Password", "wrong"),
+        // User and password stay.
+        ("does not offer PLAIN", ""),
+        ("correct the password", ""),
+        ("User at us [mirror]", ""),
+        ("Password", PASSWORD),
+        ("Topics to mirror", &topic),
+        ("Controllers of us", ""),
+        ("Run truemirror check now?", "no"),
+    ];
+    let seen = typed(&file, &answers).await;
     assert!(!seen.contains(PASSWORD), "{seen}");
-    assert!(seen.contains("login as \"mirror\" was refused"), "{seen}");
+    assert!(seen.contains("login of \"mirror\": if"), "{seen}");
     let config = Config::load(&file, None).unwrap();
-    assert_eq!(config.mirrors[0].name, "asked");
-    let stored = directory.path().join("truemirror.destination-password");
+    assert_eq!(config.mirrors[0].name, "eu-to-us");
+    let stored = directory.path().join("truemirror.us-password");
     assert_eq!(std::fs::read_to_string(&stored).unwrap(), PASSWORD);
     assert_accepted(&with_own_names(&file, &topic), &directory).await;
 }

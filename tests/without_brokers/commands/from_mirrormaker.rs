@@ -100,6 +100,16 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
             Nowhere,
             "protocol",
         ),
+        (
+            "sync.group.offsets.interval.seconds = 60",
+            Warning,
+            "every second, remove mirror.groups.interval",
+        ),
+        (
+            "sync.group.offsets.interval.seconds = 1",
+            Nowhere,
+            "interval",
+        ),
         ("replication.factor = -1", Nowhere, "factor"),
         ("tasks.max = 2", Harmless, "tasks.max: truemirror needs no"),
         (
@@ -387,4 +397,32 @@ async fn a_pair_names_what_it_does_not_take() {
         "write --pair eu,us",
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_value_that_a_flag_replaces_is_named() {
+    let text = format!("{DEDICATED}topics = a");
+    for (argument, part, wanted) in [
+        ("--topics=b", Warning, "topics: --topics replaces its value"),
+        (
+            "--destination=127.0.0.1:1",
+            Warning,
+            "us.bootstrap.servers: --destination replaces its value",
+        ),
+        (
+            "--pair=lyon,us",
+            Harmless,
+            "eu: --pair calls this cluster lyon",
+        ),
+    ] {
+        expect(&[&text], &[argument], part, wanted).await;
+    }
+}
+
+#[tokio::test]
+async fn an_alias_that_ends_with_ssl_keeps_its_values() {
+    let text = "clusters = eu-ssl, us-sasl\neu-ssl->us-sasl.enabled = true\n\
+                eu-ssl.bootstrap.servers = eu.example.org:9092\n\
+                us-sasl.bootstrap.servers = us.example.org:9092\n";
+    expect(&[text], &[], Nowhere, "bootstrap.servers").await;
 }

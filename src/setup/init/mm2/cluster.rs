@@ -15,6 +15,8 @@ pub(in crate::init) struct Cluster {
     pub(in crate::init) alias: String,
     /// The addresses, or why the file gives none.
     pub(in crate::init) servers: Result<Vec<Address>, String>,
+    /// The key that has the addresses.
+    pub(in crate::init) servers_key: Option<String>,
     /// The keys of TLS and the login. They need a note unless the configuration points at the file.
     pub(in crate::init) security_keys: Vec<String>,
     /// The alias with its dot, if any key begins with it.
@@ -24,7 +26,8 @@ pub(in crate::init) struct Cluster {
 impl Cluster {
     pub(super) fn take(file: &File, alias: &str) -> Self {
         let key = format!("{alias}.bootstrap.servers");
-        let servers = match file.take(&[key.as_str(), "bootstrap.servers"]) {
+        let servers_entry = file.take(&[key.as_str(), "bootstrap.servers"]);
+        let servers = match servers_entry {
             Some(entry) => addresses(entry),
             None => Err(format!("{key} is missing")),
         };
@@ -46,6 +49,7 @@ impl Cluster {
         Self {
             alias: alias.to_owned(),
             servers,
+            servers_key: servers_entry.map(|entry| entry.key.clone()),
             security_keys,
             prefix: has_own_keys.then_some(prefix),
         }

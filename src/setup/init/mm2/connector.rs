@@ -7,7 +7,7 @@ use truemirror_domain::side::BySide;
 use super::reasons::NO_HEARTBEATS;
 use crate::init::notes::Notes;
 
-/// What a connector copies.
+/// The kind of data that a connector copies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Records,

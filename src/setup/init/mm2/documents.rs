@@ -10,7 +10,7 @@ use super::fields::{note_rest, take_config, take_text};
 use super::strimzi::{self, Login};
 use crate::init::notes::Notes;
 
-/// What the files have, so far.
+/// The content of the files that were read so far.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) connectors: Vec<Connector>,

@@ -2,12 +2,13 @@
 //! only when its value is asked for, and all others get a note, so none can be lost in silence.
 //! Must not put a value into a message: it can be a secret.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use truemirror_config::{Properties, resolved, split_list};
 
-/// What the import has done with a key.
+/// The use that the import has made of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Usage {
     Unread,
@@ -18,31 +19,32 @@ pub(super) enum Usage {
 
 pub(super) struct Entry {
     pub(super) key: String,
-    /// With its placeholders resolved. It is empty for a key of TLS or SASL.
-    pub(super) value: String,
+    /// The value with its placeholders.
+    pub(super) written: String,
     /// `None` for a key of a connector.
     pub(super) line: Option<usize>,
     /// The connectors do not agree on the value.
     pub(super) is_disputed: bool,
     usage: Cell<Usage>,
+    resolved: OnceCell<String>,
+    /// The whole file, which names the providers of placeholders.
+    properties: Rc<Properties>,
 }
 
 pub(in crate::init) struct File(BTreeMap<String, Entry>);
 
 impl File {
     pub(super) fn new(properties: &Properties) -> Self {
+        let properties = Rc::new(properties.clone());
         let entries = properties.iter().map(|(key, value)| {
-            let is_secret = key.contains("ssl.") || key.contains("sasl.");
             let entry = Entry {
                 key: key.to_owned(),
-                value: if is_secret {
-                    String::new()
-                } else {
-                    resolved(value, properties)
-                },
+                written: value.to_owned(),
                 line: properties.line_of(key),
                 is_disputed: false,
                 usage: Cell::new(Usage::Unread),
+                resolved: OnceCell::new(),
+                properties: Rc::clone(&properties),
             };
             (key.to_owned(), entry)
         });
@@ -82,12 +84,19 @@ impl Entry {
         self.usage.get()
     }
 
+    /// Resolves the placeholders at the first use. The import never uses the value of a security
+    /// key, so it reads no secret from a file or a variable.
+    fn value(&self) -> &str {
+        self.resolved
+            .get_or_init(|| resolved(&self.written, &self.properties))
+    }
+
     /// The value, unless it still has a placeholder.
     pub(super) fn text(&self) -> Result<&str, String> {
-        if self.value.contains("${") {
+        if self.value().contains("${") {
             return Err(self.fault("has a placeholder that cannot be resolved here"));
         }
-        Ok(&self.value)
+        Ok(self.value())
     }
 
     /// The value as `parse` reads it. `allowed` describes the values that it accepts.
@@ -110,10 +119,10 @@ impl Entry {
 
     /// Explains text that Java takes for a part of the value, although its writer did not mean it.
     pub(super) fn stray_text(&self) -> Option<&'static str> {
-        let mut words = self.value.split_whitespace();
+        let mut words = self.value().split_whitespace();
         if words.any(|word| word.starts_with('#') || word.starts_with("//")) {
             Some("a comment behind a value is a part of the value: give it a line of its own")
-        } else if self.value.starts_with(['"', '\'', '“', '„', '‘']) {
+        } else if self.value().starts_with(['"', '\'', '“', '„', '‘']) {
             Some("quotes are a part of the value: remove them")
         } else {
             None

@@ -6,8 +6,9 @@ use truemirror_config::NamePatterns;
 use super::cluster::Cluster;
 use super::file::{Entry, File, items};
 use crate::init::arguments::InitArgs;
+use crate::init::draft::Settings;
 use crate::init::notes::Notes;
-use crate::init::text::{Settings, filter};
+use crate::init::text::filter;
 
 /// The default of `topics.exclude` since Kafka 4.0, without the internal topics.
 const TOPICS_EXCLUDE: &str = r".*\.replica";
@@ -96,7 +97,13 @@ impl<'f> FlowKeys<'f> {
         args: &InitArgs,
         notes: &mut Notes,
     ) -> Result<Flow, String> {
-        let topics = patterns(self.take(&["topics"]), ".*", notes).and_then(|topics| {
+        let topics_entry = self.take(&["topics"]);
+        if let Some(entry) = topics_entry
+            && !args.topics.is_empty()
+        {
+            notes.replaced(&entry.key, "--topics");
+        }
+        let topics = patterns(topics_entry, ".*", notes).and_then(|topics| {
             if topics.is_empty() {
                 return Err("topics is empty".to_owned());
             }
@@ -109,9 +116,10 @@ impl<'f> FlowKeys<'f> {
         let mut exclude = patterns(exclude_entry, TOPICS_EXCLUDE, notes)?;
         append_new(&mut exclude, never_mirrored.clone());
 
-        let mut not_copied = patterns(self.take(&["topics.exclude"]), TOPICS_EXCLUDE, notes)?;
-        not_copied.extend(never_mirrored);
+        let mut not_copied = exclude.clone();
         if let Some(entry) = exclude_entry.filter(|entry| entry.key.ends_with("blacklist")) {
+            not_copied = never_mirrored;
+            not_copied.push(TOPICS_EXCLUDE.to_owned());
             notes.warn(
                 &entry.key,
                 "truemirror applies this key, but MirrorMaker 4 ignores it and copies these topics",
@@ -319,9 +327,23 @@ impl<'f> FlowKeys<'f> {
             skips_groups: groups.is_empty() || syncs == Some(false),
             groups,
             groups_exclude: patterns(exclude, GROUPS_EXCLUDE, notes)?,
-            groups_seconds: self.seconds("sync.group.offsets.interval.seconds", notes)?,
+            groups_seconds: self.groups_seconds(notes)?,
             ..Settings::default()
         })
+    }
+
+    fn groups_seconds(&self, notes: &mut Notes) -> Result<Option<u32>, String> {
+        const INTERVAL: &str = "sync.group.offsets.interval.seconds";
+
+        let seconds = self.seconds(INTERVAL, notes)?;
+        if let Some(seconds @ 2..) = seconds {
+            let reason = format!(
+                "commits are copied only every {seconds} s, so a failover repeats more work. To \
+                 copy those of busy groups every second, remove mirror.groups.interval"
+            );
+            notes.warn(INTERVAL, &reason);
+        }
+        Ok(seconds)
     }
 
     fn note_acls(&self, args: &InitArgs, notes: &mut Notes) -> Result<(), String> {

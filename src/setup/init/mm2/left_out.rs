@@ -19,7 +19,7 @@ pub(super) struct Roles<'a> {
     pub(super) is_pair: bool,
 }
 
-/// What a key belongs to, by its flow or alias.
+/// The part of the file to which a key belongs, by its flow or alias.
 enum Scope {
     Imported,
     WayBack,
@@ -37,7 +37,7 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
             continue;
         }
 
-        let reason = reason(name, (!entry.is_disputed).then_some(entry.value.as_str()));
+        let reason = reason(name, (!entry.is_disputed).then_some(entry.written.as_str()));
         match scope {
             _ if entry.usage() == Usage::Overridden => notes.mention(key, OVERRIDDEN),
             Scope::Imported => notes.add(reason.weight, key, reason.text),

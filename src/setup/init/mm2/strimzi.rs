@@ -102,7 +102,7 @@ pub(in crate::init) struct SecretReference {
     pub(in crate::init) description: String,
 }
 
-/// What one resource has.
+/// The content of one resource.
 #[derive(Default)]
 pub(super) struct Resource {
     pub(super) connectors: Vec<Connector>,

@@ -1,6 +1,9 @@
 //! Brokers that use TLS or a login among themselves fetch from truemirror.
 
 use super::*;
+use crate::commands::init::with_own_names;
+use crate::support::operate::offline;
+use crate::support::process::free_port;
 use crate::support::security::{Authority, PASSWORD, secret_file, with_mutual_tls, with_sasl};
 use crate::support::status::wait_failed;
 use crate::support::steps::{end_of, reconfigure};
@@ -96,4 +99,57 @@ async fn with_a_plain_login() {
         "correct [destination.takeover.sasl]",
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_names_the_missing_keys_and_its_table_cuts_a_log() {
+    let (source, _) = shared_pair().await;
+    let authority = Authority::new("brokers");
+    let brokers = &broker("SASL_SSL", "SCRAM-SHA-512", &authority).await;
+    let topic = unique("cut-init");
+    for (cluster, seed, count) in [(source, 1, 20), (brokers, 2, 5)] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+        produce(cluster, &topic, 0, &records(seed, count)).await;
+    }
+
+    let file = authority.directory().join("truemirror.toml");
+    let init = async |keys: &[String]| {
+        let mut arguments = vec![
+            format!("--source={}", source.bootstrap()),
+            format!("--destination={}", brokers.direct_bootstrap()),
+            format!("--destination-controllers={}", brokers.controller()),
+            format!("--topics={topic}"),
+        ];
+        arguments.extend(
+            keys.iter()
+                .map(|key| format!("--destination-takeover={key}")),
+        );
+        offline(
+            "init",
+            &file,
+            &Vec::from_iter(arguments.iter().map(String::as_str)),
+        )
+        .await
+    };
+    let (code, printed) = init(&[]).await;
+    assert_eq!(code, Some(2), "{printed}");
+    for key in ["bind=", "tls.cert_file=", "sasl.username="] {
+        assert!(printed.contains(key), "{printed}");
+    }
+
+    let identity = authority.issue("truemirror", &["127.0.0.1"]);
+    let password = secret_file(authority.directory(), PASSWORD);
+    let (code, printed) = init(&[
+        format!("bind=127.0.0.1:{}", free_port()),
+        format!("tls.cert_file={}", identity.cert_file.display()),
+        format!("tls.key_file={}", identity.key_file.display()),
+        "sasl.username=mirror".to_owned(),
+        format!("sasl.password_file={}", password.display()),
+    ])
+    .await;
+    assert_eq!(code, Some(0), "{printed}");
+
+    let config = with_own_names(&file, &topic).replace("\"fail\"", "\"truncate\"");
+    let _daemon = Daemon::start(&config);
+    arrives(source, brokers, &[&topic]).await;
 }

@@ -1,0 +1,147 @@
+//! The sentences on the decisions of `init`, which the file and the screen share. Must not print.
+
+use std::collections::BTreeSet;
+
+use truemirror_config::is_topic_name;
+
+use super::draft::{Detected, Draft};
+
+/// The value of `on_divergence` at one site, and its effect.
+pub(super) struct Repair {
+    pub(super) policy: &'static str,
+    pub(super) effect: String,
+}
+
+/// The repair of `standby` in a pair. These values are also the defaults of a pair's file.
+pub(super) fn repair_in_pair(standby: &Detected) -> Repair {
+    let name = &standby.name;
+    let (policy, removal) = if standby.takeover.is_some() {
+        ("truncate", "CUTS them off the log")
+    } else {
+        ("recreate", "DELETES their topic and copies it again")
+    };
+    Repair {
+        policy,
+        effect: format!(
+            "If only the standby {name} has some records, the pair saves them in a rescue topic, \
+             then {removal}."
+        ),
+    }
+}
+
+pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
+    let name = &destination.name;
+    Repair {
+        policy: "fail",
+        effect: format!(
+            "If only {name} has some records, their partition becomes FAILED, and truemirror \
+             removes none of them."
+        ),
+    }
+}
+
+/// A write fence is an ACL, so it needs an authorizer.
+pub(super) fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
+    draft.settings.is_pair && (draft.source.may_have_authorizer || destination.may_have_authorizer)
+}
+
+pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
+    if !draft.settings.is_pair {
+        let name = &destination.name;
+        return format!(
+            "There is no write fence: a producer that writes to a copy at {name} makes its \
+             partition FAILED."
+        );
+    }
+    if !has_write_fence(draft, destination) {
+        return "There is no write fence, because the clusters have no authorizer: producers can \
+         write to the standby."
+            .to_owned();
+    }
+
+    let fence = "A write fence (an ACL) keeps producers from writing to the standby";
+    let mut clusters = [&draft.source, destination].into_iter();
+    match clusters.find(|cluster| !cluster.may_have_authorizer) {
+        Some(open) => format!("{fence}, except at {}, which has no authorizer.", open.name),
+        None => format!("{fence}."),
+    }
+}
+
+pub(super) fn acls(draft: &Draft, destination: &Detected) -> String {
+    let name = &destination.name;
+    if draft.settings.copies_acls {
+        format!("ACLs are copied, so that applications can work at {name} after a switch.")
+    } else if destination.may_have_authorizer {
+        format!(
+            "ACLs are not copied: grant your applications their rights at {name}, or set \
+             mirror.acls.include."
+        )
+    } else {
+        format!("ACLs are not copied, and {name} uses none.")
+    }
+}
+
+pub(super) fn new_topics(draft: &Draft) -> String {
+    let name = &draft.source.name;
+    let is_name = |pattern: &String| is_topic_name(&pattern.replace(r"\.", "."));
+    if draft.topics.iter().all(is_name) {
+        format!(
+            "Topics are listed by name: a new topic at {name} is not copied until you add it to \
+             mirror.topics.include."
+        )
+    } else {
+        format!("A new topic at {name} is copied if it matches mirror.topics.include.")
+    }
+}
+
+/// The risk of the port for brokers; `None` without takeovers, or if certificates guard the port.
+pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
+    let name = &cluster.name;
+    let keys = cluster.takeover.as_ref()?;
+    if keys.admits_anybody() {
+        return Some(format!(
+            "The port in takeover.bind at {name} sends records without a login: let only the \
+             brokers reach it."
+        ));
+    }
+    keys.has_login().then(|| {
+        format!(
+            "The password of the brokers of {name} is not tested until truemirror first joins them."
+        )
+    })
+}
+
+/// The lines for the screen.
+pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
+    let repair_lines = |cluster: &Detected, Repair { policy, effect }| {
+        format!(
+            "At {}, on_divergence is \"{policy}\":\n    {effect}",
+            cluster.name
+        )
+    };
+
+    let mut lines = Vec::new();
+    for draft in drafts {
+        let clusters = [&draft.source, destination];
+        if draft.settings.is_pair {
+            lines.extend(clusters.map(|cluster| repair_lines(cluster, repair_in_pair(cluster))));
+        } else {
+            lines.push(
+                "The file copies in one direction. To switch there and back, run init with --pair."
+                    .to_owned(),
+            );
+            lines.push(repair_lines(destination, repair_without_pair(destination)));
+        }
+        lines.extend([
+            write_fence(draft, destination),
+            acls(draft, destination),
+            new_topics(draft),
+        ]);
+        lines.extend(clusters.into_iter().filter_map(takeover_port));
+    }
+
+    // Several mirrors share most lines.
+    let mut seen = BTreeSet::new();
+    lines.retain(|line| seen.insert(line.clone()));
+    format!("  {}\n", lines.join("\n  "))
+}

@@ -1,0 +1,112 @@
+//! The clusters and mirrors of the file that `init` is about to write. Must not connect or prompt.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_config::TopicFilter;
+use truemirror_domain::address::Address;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_kafka::cluster::{Metadata, TopicMetadata};
+use truemirror_takeover::probes::Support;
+use truemirror_terminal::output::counted;
+
+use super::names::ClusterName;
+use super::security::Keys;
+use super::takeover_keys::TakeoverKeys;
+
+/// One cluster: its connection settings and its metadata.
+#[derive(Debug)]
+pub(super) struct Detected {
+    pub(super) name: ClusterName,
+    pub(super) servers: Vec<Address>,
+    pub(super) keys: Keys,
+    pub(super) metadata: Arc<Metadata>,
+    /// Kafka's name of the security protocol.
+    pub(super) protocol: &'static str,
+    /// The principal, if the broker does not map it.
+    pub(super) principal: String,
+    /// The cluster has an authorizer, or does not say that it has none.
+    pub(super) may_have_authorizer: bool,
+    pub(super) takeover_support: Support,
+    /// `None` if truemirror works without the controllers of this cluster.
+    pub(super) takeover: Option<TakeoverKeys>,
+}
+
+impl Detected {
+    /// The cluster in one line.
+    pub(super) fn summary(&self) -> String {
+        let id = self.metadata.cluster_id.as_deref().unwrap_or("without id");
+        format!(
+            "cluster {id}, {}, {}",
+            counted(self.metadata.brokers.len(), "broker"),
+            self.protocol
+        )
+    }
+
+    pub(super) fn is_on_this_host(&self) -> bool {
+        self.servers.iter().all(is_loopback)
+    }
+
+    /// A note for a cluster that shows no topic that a mirror can have.
+    pub(super) fn no_topics_note(&self) -> Option<String> {
+        if !user_topics(&self.metadata).is_empty() {
+            return None;
+        }
+
+        let name = &self.name;
+        Some(if self.may_have_authorizer {
+            format!(
+                "{name} shows no topics: its authorizer hides each topic on which {} lacks the \
+                 right Describe.\n  init ends with the commands that grant the rights for the \
+                 topics that you name",
+                self.principal
+            )
+        } else {
+            format!("{name} has only internal topics, and no authorizer that could hide others")
+        })
+    }
+}
+
+/// One mirror of the configuration.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) name: String,
+    pub(super) source: Detected,
+    /// Patterns.
+    pub(super) topics: Vec<String>,
+    pub(super) settings: Settings,
+    /// The text in front of the names of MirrorMaker 2's copies.
+    pub(super) prefix: Option<String>,
+}
+
+/// Further keys of a mirror. An empty list and `None` leave the default.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) refresh_seconds: Option<u32>,
+    pub(super) exclude: Vec<String>,
+    pub(super) config_exclude: Vec<String>,
+    pub(super) replication_factor: Option<u32>,
+    pub(super) skips_groups: bool,
+    pub(super) groups: Vec<String>,
+    pub(super) groups_exclude: Vec<String>,
+    pub(super) groups_seconds: Option<u32>,
+    pub(super) is_pair: bool,
+    pub(super) starts_at_end: bool,
+    pub(super) copies_acls: bool,
+    pub(super) prefix: Option<String>,
+    /// The topics that MirrorMaker 2 copies.
+    pub(super) copied_today: TopicFilter,
+}
+
+/// The topics of the source that a mirror can have. Names with two underscores in front belong to
+/// programs, such as truemirror.
+pub(super) fn user_topics(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
+    let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
+    topics
+        .filter(|(name, topic)| may_be_mirrored(name, topic.is_internal) && !name.starts_with("__"))
+        .collect()
+}
+
+pub(super) fn is_loopback(address: &Address) -> bool {
+    ["localhost", "127.0.0.1", "::1"].contains(&&*address.host)
+}

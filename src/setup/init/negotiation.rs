@@ -1,0 +1,183 @@
+//! Changes the security keys of one server after each failed connection, by itself or by a prompt.
+//! Must not connect.
+
+use truemirror_config::Security;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::cluster::ClusterError;
+use truemirror_terminal::stdin::StdinError;
+
+use super::InitError;
+use super::files::Files;
+use super::missing::Missing;
+use super::names::Peer;
+use super::prompt::Prompt;
+use super::security::{Keys, MissingSetting, missing_setting};
+
+pub(super) struct Negotiation<'a> {
+    pub(super) keys: Keys,
+    peer: Peer,
+    /// The defaults of the prompts.
+    previous_keys: &'a Keys,
+    /// The error of the first try, while TLS is a guess.
+    before_tls: Option<ClusterError>,
+}
+
+pub(super) enum Next {
+    TryAgain,
+    /// No other key would help. At a terminal the operator has seen the reason.
+    OtherAddress {
+        reason: String,
+    },
+}
+
+impl<'a> Negotiation<'a> {
+    pub(super) const fn new(peer: Peer, keys: Keys, previous_keys: &'a Keys) -> Self {
+        Self {
+            keys,
+            peer,
+            previous_keys,
+            before_tls: None,
+        }
+    }
+
+    /// The settings for the next try.
+    pub(super) fn security(&self) -> Result<Security, InitError> {
+        let argument = self.peer.key_prefix.trim_end_matches([' ', '.']);
+        self.keys.security(argument).map_err(|errors| {
+            if self.keys.properties_file().is_none() {
+                return errors.into();
+            }
+
+            // The faults of a properties file have no place among the arguments.
+            let name = &self.peer.name;
+            let faults = errors.faults.iter();
+            let lines =
+                faults.map(|fault| format!("security of {name}: {}: {}", fault.key, fault.message));
+            InitError::Import(lines.collect::<Vec<_>>().join("\n"))
+        })
+    }
+
+    /// Without a terminal, a key that only the operator knows is an error.
+    pub(super) fn after_failure(
+        &mut self,
+        error: ClusterError,
+        prompt: Option<&Prompt>,
+        files: &mut Files,
+    ) -> Result<Next, InitError> {
+        // The file of a password that was typed a moment ago means nothing to the operator.
+        let security = match prompt {
+            Some(_) => Security::default(),
+            None => self.security()?,
+        };
+
+        // Try what needs no answer of the operator.
+        let missing_setting = missing_setting(&error, &self.keys);
+        if missing_setting == Some(MissingSetting::Tls) {
+            self.keys.tls = true;
+            self.before_tls = Some(error);
+            return Ok(Next::TryAgain);
+        }
+        let mut plain_error = self.before_tls.take();
+        if missing_setting.is_some() {
+            // The server has understood the try with TLS, so the guess was right.
+            plain_error = None;
+        } else if plain_error.is_some() {
+            // TLS did not help either.
+            self.keys.tls = false;
+        }
+        if adapt_login(&mut self.keys, missing_setting) {
+            return Ok(Next::TryAgain);
+        }
+
+        let error = error.with_label(&self.peer.name, &security);
+        let reason = self.failure_text(&error, plain_error.as_ref());
+        let Some(prompt) = prompt else {
+            let Some(setting) = missing_setting else {
+                return Ok(Next::OtherAddress { reason });
+            };
+            let remedy = format!("; try {}", setting.remedy(&self.peer.key_prefix));
+            return Err(InitError::Unreachable { reason, remedy });
+        };
+        prompt.show(&format!("  {reason}"))?;
+
+        let may_use_file = (missing_setting.is_some() && self.keys.is_empty())
+            || self.keys.properties_file().is_some();
+        if may_use_file && self.ask_for_properties_file(prompt)? {
+            return Ok(Next::TryAgain);
+        }
+        let Some(setting) = missing_setting else {
+            return Ok(Next::OtherAddress { reason });
+        };
+
+        let mut missing = Missing {
+            peer: &self.peer,
+            previous_keys: self.previous_keys,
+            keys: &mut self.keys,
+            prompt,
+            files,
+        };
+        missing.prompt_for(setting)?;
+        Ok(Next::TryAgain)
+    }
+
+    /// Points the keys at a valid file of a client. False if the operator has no such file.
+    pub(super) fn ask_for_properties_file(&mut self, prompt: &Prompt) -> Result<bool, StdinError> {
+        let question = format!("A client.properties for {}", self.peer.name);
+        let answer = prompt.optional(&question, |file| {
+            let keys = Keys::new(&[("properties_file".to_owned(), file.to_owned())]);
+            keys.security(file).map_err(|errors| errors.to_string())?;
+            Ok(keys)
+        })?;
+
+        let Some(keys) = answer else {
+            return Ok(false);
+        };
+        self.keys = keys;
+        Ok(true)
+    }
+
+    /// `plain_error` is the error of an earlier try without TLS.
+    fn failure_text(&self, error: &ClusterError, plain_error: Option<&ClusterError>) -> String {
+        let name = &self.peer.name;
+        let reason = match (error.kind(), plain_error) {
+            (ClusterError::ClosedAtOnce { .. }, _) => format!("{name} asks for a login"),
+            (error, Some(plain)) => format!(
+                "{name}: {}\n  a second try with TLS failed too: {}",
+                cause(plain),
+                cause(error)
+            ),
+            (_, None) => chain(error).to_string(),
+        };
+
+        match self.keys.properties_file() {
+            Some(file) => format!("{reason}\n  the security settings of {name} are in {file}"),
+            None => reason,
+        }
+    }
+}
+
+/// The error without the role of the cluster, which the caller knows by a better name.
+fn cause(error: &ClusterError) -> String {
+    match error {
+        ClusterError::Connect { source, .. } => chain(source.decisive()).to_string(),
+        ClusterError::Request { source, .. } => chain(source).to_string(),
+        _ => chain(error).to_string(),
+    }
+}
+
+/// Takes the login or the mechanism that the broker asks for. True if the keys are then worth
+/// another try without a prompt.
+fn adapt_login(keys: &mut Keys, missing_setting: Option<MissingSetting>) -> bool {
+    match missing_setting {
+        Some(MissingSetting::Mechanism(name)) if keys.get("sasl_mechanism").is_none() => {
+            keys.set("sasl_mechanism", name);
+            true
+        }
+        Some(MissingSetting::Login) if keys.is_protocol_unknown() && !keys.login => {
+            keys.login = true;
+            // The keys may be there, with another protocol in mind.
+            keys.get("username").is_some()
+        }
+        _ => false,
+    }
+}

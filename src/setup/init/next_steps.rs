@@ -1,0 +1,145 @@
+//! The commands that follow `init`, and the addresses of the pages. Must not print.
+
+use std::path::Path;
+
+use truemirror_config::Config;
+use truemirror_kafka::cluster::tools::quoted;
+
+use super::draft::{Detected, Draft};
+
+/// A cluster beside which truemirror runs, and the written file as that process reads it.
+pub(super) struct Site<'a> {
+    pub(super) cluster: &'a Detected,
+    pub(super) config: Config,
+}
+
+impl Site<'_> {
+    fn flag(&self) -> String {
+        let flag = self
+            .config
+            .site
+            .as_ref()
+            .map(|site| format!(" --site {}", quoted(site)));
+        flag.unwrap_or_default()
+    }
+}
+
+struct Step {
+    text: String,
+    commands: Vec<String>,
+}
+
+pub(super) fn next_steps(
+    path: &Path,
+    sites: &[Site<'_>],
+    drafts: &[Draft],
+    destination: &Detected,
+) -> String {
+    let file = quoted(&path.to_string_lossy());
+    let step = |text: String, verb: &str, flags: &str| Step {
+        text,
+        commands: vec![format!("truemirror {verb} --config {file}{flags}")],
+    };
+
+    let mut steps = Vec::from_iter(grants(&file, drafts, destination));
+    // Only the check of a site itself tests its controllers.
+    let is_pair = sites.len() > 1;
+    let checks_each_site = is_pair && sites.iter().any(|site| site.cluster.takeover.is_some());
+    if !checks_each_site {
+        steps.push(step("Check the clusters:".to_owned(), "check", ""));
+    }
+    if is_pair {
+        steps.push(Step {
+            text: format!("Copy {file}, and the files that it names, to a host at each site."),
+            commands: Vec::new(),
+        });
+    }
+    if checks_each_site {
+        for site in sites {
+            let text = format!("Check the clusters from the host at {}:", site.cluster.name);
+            steps.push(step(text, "check", &site.flag()));
+        }
+    }
+
+    for site in sites {
+        let text = format!(
+            "Start truemirror at {}, and leave it running:",
+            site.cluster.name
+        );
+        steps.push(step(text, "run", &site.flag()));
+    }
+    steps.push(step(
+        "See whether a switch would work:".to_owned(),
+        "status",
+        "",
+    ));
+
+    let mut out = String::from("\nNext steps:\n");
+    for (number, Step { text, commands }) in (1..).zip(steps) {
+        out.push_str(&format!("{number}. {text}\n"));
+        out.extend(commands.iter().map(|command| format!("     {command}\n")));
+    }
+
+    out.push('\n');
+    for Site { cluster, config } in sites {
+        out.push_str(&format!(
+            "Page of truemirror at {}, from its own host: http://{}/\n",
+            cluster.name, config.http.bind
+        ));
+    }
+    out
+}
+
+/// `None` if no cluster has an authorizer. `file` is quoted for the shell.
+fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> {
+    let clusters = drafts
+        .iter()
+        .map(|draft| &draft.source)
+        .chain([destination]);
+    let guarded: Vec<_> = clusters
+        .filter(|cluster| cluster.may_have_authorizer)
+        .collect();
+    if guarded.is_empty() {
+        return None;
+    }
+
+    // --side cannot choose one of several sources.
+    let start = format!("truemirror check --config {file} --grants");
+    let [draft] = drafts else {
+        return Some(Step {
+            text: "Print the commands that grant the rights, and run them as an administrator:"
+                .to_owned(),
+            commands: vec![start],
+        });
+    };
+
+    let mut lines = vec![
+        "Grant the rights, with kafka-acls.sh on your PATH.".to_owned(),
+        "Skip a cluster with allow.everyone.if.no.acl.found=true: new ACLs would lock out its \
+         other clients."
+            .to_owned(),
+    ];
+    let mut commands = Vec::new();
+    for cluster in guarded {
+        let name = &cluster.name;
+        let word = quoted(&name.word());
+        let mut command = format!("{start} --side {word}");
+        // Only the configuration of a site has its login at the controllers.
+        if draft.settings.is_pair && cluster.takeover.is_some() {
+            command.push_str(&format!(" --site {word}"));
+        }
+        if cluster.protocol != "PLAINTEXT" {
+            let admin_file = format!("{}-admin.properties", name.word());
+            lines.push(format!(
+                "Save the client.properties of an administrator of {name} as {admin_file}."
+            ));
+            command.push_str(&format!(" --admin-config {admin_file}"));
+        }
+        commands.push(command + " | sh -e");
+    }
+
+    Some(Step {
+        text: lines.join("\n   "),
+        commands,
+    })
+}

@@ -1,0 +1,102 @@
+//! The keys of the written file that belong to one site: its repair, its controllers and its ports.
+//! Must not read or write files.
+
+use truemirror_config::{HTTP_BIND, LISTENER_BIND};
+
+use super::decisions::{self, Repair};
+use super::draft::{Detected, Draft};
+use super::takeover::BENEFIT;
+use crate::quoting::{key, value};
+
+const FILL_METHOD: &str = "method = \"takeover\"   # old and transactional topics copy faster";
+
+/// The settings of each process.
+pub(super) fn process_tables() -> String {
+    format!(
+        r"# Commands (listener.bind, {LISTENER_BIND}) and the page (http.bind, {HTTP_BIND}) have no login.
+# Only the host of a process reaches them, and each user of that host can switch and fail over.
+
+[log]
+hide_records = true   # keys and values of records stay out of logs, reasons and the output of commands
+"
+    )
+}
+
+/// The policy of a mirror without a way back.
+pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
+    let fence = decisions::write_fence(draft, destination);
+    let Repair { policy, effect } = decisions::repair_without_pair(destination);
+    let mut text =
+        format!("\n# {fence}\n[mirror.policy]\n# {effect}\non_divergence = \"{policy}\"\n");
+    if destination.takeover.is_some() {
+        text.push_str(&format!("\n[mirror.fill]\n{FILL_METHOD}\n"));
+    }
+    text
+}
+
+/// The tables that make the file that of a pair.
+pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
+    let active = &draft.source;
+    let mut way_back = String::new();
+    if let Some(id) = &standby.metadata.cluster_id {
+        way_back = format!(
+            "mirror.source.cluster_id = {}   # the id of {}\n",
+            value(id),
+            standby.name
+        );
+    }
+    if active.is_on_this_host() && standby.is_on_this_host() {
+        way_back.push_str(
+            "# Both sites run on one host, so this one has other ports.\n\
+             listener.bind = \"127.0.0.1:9496\"\nhttp.bind = \"127.0.0.1:9497\"\n",
+        );
+    }
+
+    format!(
+        r#"
+[mirror.policy]
+# {fence}
+fence_standby = {has_fence}
+
+# Both sites run this file. At {name}, the two clusters change places. The keys of a site win over those above.
+# After a failover, the pair repairs the standby without asking. With on_divergence = "fail" it removes nothing.
+{standby_table}
+{active_table}{way_back}"#,
+        fence = decisions::write_fence(draft, standby),
+        has_fence = decisions::has_write_fence(draft, standby),
+        name = active.name,
+        standby_table = site_table(standby),
+        active_table = site_table(active),
+    )
+}
+
+fn site_table(cluster: &Detected) -> String {
+    let Repair { policy, effect } = decisions::repair_in_pair(cluster);
+    let mut text = format!(
+        "[site.{}]\n# {effect}\nmirror.policy.on_divergence = \"{policy}\"\n",
+        key(&cluster.name.word())
+    );
+    if cluster.takeover.is_some() {
+        text.push_str(&format!("mirror.fill.{FILL_METHOD}\n"));
+    }
+    text + &takeover_lines(cluster, "destination.takeover.")
+}
+
+/// The keys of `[destination.takeover]`, each behind `prefix`, or a comment on their absence.
+pub(super) fn takeover_lines(cluster: &Detected, prefix: &str) -> String {
+    let Some(keys) = &cluster.takeover else {
+        return format!(
+            "# {BENEFIT}\n# That needs destination.takeover, on_divergence = \"truncate\" and \
+             mirror.fill.method = \"takeover\".\n"
+        );
+    };
+
+    let risk = decisions::takeover_port(cluster).map(|risk| format!("# {risk}\n"));
+    format!(
+        "# truemirror joins the brokers of {} for a moment. With the right for that, it can lead \
+         each partition.\n{}{}",
+        cluster.name,
+        risk.unwrap_or_default(),
+        keys.lines(prefix)
+    )
+}

@@ -1,0 +1,98 @@
+//! The keys of `[destination.takeover]` for one cluster during `init`. Must not connect or prompt.
+
+use truemirror_config::{ConfigErrors, Takeover};
+use truemirror_domain::address::Address;
+use truemirror_takeover::probes::BrokerSecurity;
+
+use super::security::Keys;
+use crate::quoting::list;
+
+/// The one key of the flag that the table does not have: a process reads it from the brokers.
+pub(super) const PROTOCOL_KEY: &str = "inter_broker_protocol";
+
+pub(super) const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct TakeoverKeys {
+    pub(super) controllers: Vec<Address>,
+    pub(super) broker_id: Option<i32>,
+    /// `bind` and `advertised`.
+    pub(super) port: Keys,
+    pub(super) tls: Keys,
+    pub(super) sasl: Keys,
+    /// For connections to the controllers.
+    pub(super) security: Keys,
+    /// The value of [`PROTOCOL_KEY`].
+    pub(super) stated_security: Option<BrokerSecurity>,
+}
+
+impl TakeoverKeys {
+    /// Takes the `KEY=VALUE` pairs of the flag. [`Self::parsed`] finds unknown keys.
+    pub(super) fn new(pairs: &[(String, String)]) -> Result<Self, String> {
+        let mut keys = Self::default();
+        let mut security = Vec::new();
+        for (name, text) in pairs {
+            match name.split_once('.') {
+                Some(("tls", name)) => keys.tls.set(name, text),
+                Some(("sasl", name)) => keys.sasl.set(name, text),
+                Some(("security", name)) => security.push((name.to_owned(), text.clone())),
+                _ if name == PROTOCOL_KEY => keys.stated_security = Some(broker_security(text)?),
+                _ if name == "broker_id" => {
+                    let id = text
+                        .parse()
+                        .map_err(|_| "broker_id must be a whole number")?;
+                    keys.broker_id = Some(id);
+                }
+                _ => keys.port.set(name, text),
+            }
+        }
+
+        keys.security = Keys::new(&security);
+        Ok(keys)
+    }
+
+    pub(super) fn has_login(&self) -> bool {
+        !self.sasl.is_empty()
+    }
+
+    /// True if the port lets in a peer without a login and without a certificate.
+    pub(super) fn admits_anybody(&self) -> bool {
+        !self.has_login() && self.tls.get("client_ca_file").is_none()
+    }
+
+    /// A line with a dotted key for each value. `prefix` is the path to the table.
+    pub(super) fn lines(&self, prefix: &str) -> String {
+        let mut lines = format!("{prefix}controllers = {}\n", list(&self.controllers));
+        if let Some(id) = self.broker_id {
+            lines.push_str(&format!(
+                "{prefix}broker_id = {id}   # no broker and no controller may have this node.id\n"
+            ));
+        }
+
+        for (table, text) in [
+            ("", self.port.entry_lines()),
+            ("tls.", self.tls.entry_lines()),
+            ("sasl.", self.sasl.entry_lines()),
+            ("security.", self.security.lines()),
+        ] {
+            lines.extend(text.lines().map(|line| format!("{prefix}{table}{line}\n")));
+        }
+        lines
+    }
+
+    /// The table as the program reads it; `flag` is its name in messages.
+    pub(super) fn parsed(&self, flag: &str) -> Result<Takeover, ConfigErrors> {
+        truemirror_config::parse_takeover(flag, &self.lines(""))
+    }
+}
+
+/// Reads Kafka's name of a security protocol.
+pub(super) fn broker_security(protocol: &str) -> Result<BrokerSecurity, String> {
+    match protocol.to_ascii_uppercase().as_str() {
+        known @ ("PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL") => Ok(BrokerSecurity {
+            has_tls: known.ends_with("SSL"),
+            has_login: known.starts_with("SASL"),
+        }),
+        _ => Err(format!("the protocol must be {PROTOCOLS}")),
+    }
+}

@@ -1,0 +1,190 @@
+//! `truemirror init` shows its decisions, and sets up the controllers of each site.
+
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+use truemirror_config::Config;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::Method;
+
+use super::init::typed;
+use crate::support::kafka::shared_pair;
+use crate::support::operate::{check, offline};
+use crate::support::process::free_port;
+
+/// One run without a terminal between the shared clusters.
+struct Run {
+    code: Option<i32>,
+    printed: String,
+    file: PathBuf,
+    _directory: TempDir,
+}
+
+async fn init(arguments: &str) -> Run {
+    let (eu, us) = shared_pair().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("my pair.toml");
+    let line = format!(
+        "--source {} --destination {} --topics init-none {arguments}",
+        eu.bootstrap(),
+        us.bootstrap()
+    );
+    let (code, printed) = offline("init", &file, &Vec::from_iter(line.split_whitespace())).await;
+    Run {
+        code,
+        printed,
+        file,
+        _directory: directory,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
+    let run = init("--pair eu,us").await;
+    assert_eq!(run.code, Some(0), "{}", run.printed);
+
+    let written = std::fs::read_to_string(&run.file).unwrap();
+    assert_eq!(
+        written
+            .matches("\nmirror.policy.on_divergence = \"recreate\"\n")
+            .count(),
+        2
+    );
+    for decision in [
+        "only the standby eu has some records",
+        "only the standby us has some records",
+        "DELETES their topic",
+        "There is no write fence",
+        "ACLs are not copied",
+        "a new topic at eu is not copied",
+    ] {
+        assert!(written.contains(decision), "{decision}: {written}");
+        assert!(
+            run.printed.contains(decision),
+            "{decision}: {}",
+            run.printed
+        );
+    }
+
+    let file = run.file.display();
+    let mut rest = run.printed.as_str();
+    for line in [
+        &format!("truemirror check --config '{file}'\n"),
+        &format!("truemirror run --config '{file}' --site us\n"),
+        &format!("truemirror run --config '{file}' --site eu\n"),
+        &format!("truemirror status --config '{file}'\n"),
+        "at us, from its own host: http://127.0.0.1:9495/\n",
+        "at eu, from its own host: http://127.0.0.1:9497/\n",
+    ] {
+        rest = rest.split_once(line).expect(&run.printed).1;
+    }
+    for word in ["source", "destination", "eu-to-us", "--grants"] {
+        assert!(!run.printed.contains(word), "{}", run.printed);
+    }
+
+    for site in ["eu", "us"] {
+        assert!(
+            Config::load(&run.file, Some(site))
+                .unwrap()
+                .log
+                .hide_records
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_direction_removes_nothing_and_its_way_back_hides_records() {
+    let (_, us) = shared_pair().await;
+    let run = init(&format!(
+        "--destination-controllers {} --destination-takeover bind=127.0.0.1:{}",
+        us.controller(),
+        free_port()
+    ))
+    .await;
+    let config = Config::load(&run.file, None).expect(&run.printed);
+    assert_eq!(config.mirrors[0].policy.on_divergence, OnDivergence::Fail);
+    assert_eq!(config.mirrors[0].fill.method, Method::Takeover);
+
+    let (_, way_back) = offline("reverse", &run.file, &[]).await;
+    assert!(
+        Config::parse("back", &way_back, None)
+            .unwrap()
+            .log
+            .hide_records
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controllers_that_cannot_work_are_refused_with_the_cause() {
+    let (eu, us) = shared_pair().await;
+    let closed = format!("127.0.0.1:{}", free_port());
+    let bind = format!("bind={closed}");
+    for (controllers, keys, code, wanted) in [
+        (us.bootstrap(), vec![&*bind], 1, "is a broker"),
+        (eu.controller(), vec![&bind], 1, "another cluster than us"),
+        (
+            us.controller(),
+            vec![],
+            2,
+            "add --destination-takeover bind=IP:PORT",
+        ),
+        (us.controller(), vec!["broker_id=1"], 2, "has the id 1"),
+        (us.controller(), vec![&bind, "port=1"], 1, "unknown key"),
+        (closed.clone(), vec![&bind], 1, "security.protocol=PROTOCOL"),
+        (
+            closed.clone(),
+            vec![&bind, "security.protocol=PLAINTEXT"],
+            0,
+            "WARNING: this host does not reach the controllers of us",
+        ),
+    ] {
+        let mut line = format!("--pair eu,us --destination-controllers {controllers}");
+        line.extend(
+            keys.iter()
+                .map(|key| format!(" --destination-takeover {key}")),
+        );
+        let run = init(&line).await;
+        assert_eq!(run.code, Some(code), "{line}: {}", run.printed);
+        assert!(run.printed.contains(wanted), "{line}: {}", run.printed);
+        assert_eq!(run.file.exists(), code == 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
+    let (eu, us) = shared_pair().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("truemirror.toml");
+    let answers = [
+        ("Name of the active cluster", "eu"),
+        ("Name of the standby", "us"),
+        ("switch back later", ""),
+        ("Brokers of eu", &eu.bootstrap()),
+        ("Brokers of us", &us.bootstrap()),
+        ("Topics to mirror", "init-none"),
+        ("Controllers of eu", &us.controller()),
+        ("another cluster than eu", &eu.controller()),
+        ("Host of truemirror at eu", "0.0.0.0:9095"),
+        (
+            "cannot connect to 0.0.0.0",
+            &format!("localhost:{}", free_port()),
+        ),
+        ("Controllers of us", ""),
+        ("Run truemirror check now?", "no"),
+    ];
+    let seen = typed(&file, &answers).await;
+    assert!(seen.contains("CUTS") && seen.contains("DELETES"), "{seen}");
+
+    for (site, policy, method) in [
+        ("eu", OnDivergence::Truncate, Method::Takeover),
+        ("us", OnDivergence::Recreate, Method::Append),
+    ] {
+        let mirror = Config::load(&file, Some(site)).unwrap().mirrors.remove(0);
+        assert_eq!(
+            (mirror.policy.on_divergence, mirror.fill.method),
+            (policy, method)
+        );
+    }
+    let (_, printed) = check(&file, &["--site", "eu"]).await;
+    assert!(printed.contains("as broker 900"), "{printed}");
+}
