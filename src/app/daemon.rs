@@ -24,12 +24,14 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_server::{self as server, ListenerOptions};
+use truemirror_wire::member_page::MemberPage;
 
 use crate::connections::{listener_security, new_cluster, secured};
 use crate::error::AppError;
 use crate::mirror_tasks::ProcessParts;
 use crate::mirrors::Mirrors;
 use crate::probes::Probes;
+use crate::role_log::log_roles;
 use crate::service::mirror_service;
 use crate::state_watch::StateWatch;
 use crate::view::View;
@@ -142,6 +144,10 @@ impl<'a> Startup<'a> {
                 "destination",
                 connection,
                 metrics,
+            )
+            .with_label(
+                config.destination.name.as_deref(),
+                &config.destination.security,
             ),
             to_peers: secured(&config.peers, "peers", connection, metrics),
             stop: CancellationToken::new(),
@@ -175,7 +181,8 @@ impl<'a> Startup<'a> {
             peers: self.to_peers.clone(),
             ..GroupOptions::new(&config.group.id, identity)
         };
-        let (member, group) = GroupMember::new(cluster.clone(), options, work);
+        let (mut member, group) = GroupMember::new(cluster.clone(), options, work);
+        member.set_page(member_page(config));
 
         let state = &config.state;
         let mirrors = config.mirrors.iter();
@@ -224,8 +231,8 @@ impl<'a> Startup<'a> {
         Ok((handle, cluster))
     }
 
-    /// Starts the watch over the state topic, the probes and the verdicts. Returns why the state
-    /// topic takes no writes.
+    /// Starts the watch over the state topic, the probes, the verdicts and the log of roles. Returns
+    /// why the state topic takes no writes.
     fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
         let destination = &self.config.destination;
         let (shown, state_error) = watch::channel(None);
@@ -250,6 +257,7 @@ impl<'a> Startup<'a> {
             state_watch.run().boxed(),
             probes.run().boxed(),
             verdicts.boxed(),
+            log_roles(view.clone()).boxed(),
         ] {
             let until_stop = self.stop.clone().run_until_cancelled_owned(endless);
             self.parts.spawn(until_stop.map(|_| Ok(())));
@@ -269,6 +277,7 @@ impl<'a> Startup<'a> {
 
         let serving = server::serve_port(
             listener,
+            self.config.site_name().map(Arc::from),
             service,
             self.metrics.clone(),
             options,
@@ -316,7 +325,33 @@ fn advertised_address(config: &Config, listener: &host::Listener) -> Address {
     }
 }
 
-fn host_name() -> String {
+/// The address at which a browser finds the status page.
+fn member_page(config: &Config) -> MemberPage {
+    let host_name: Arc<str> = host_name().into();
+    let bind = config.http.bind;
+    let host = if !bind.ip().is_unspecified() {
+        bind.ip().to_string().into()
+    } else if let Some(advertised) = &config.listener.advertised {
+        Arc::clone(&advertised.host)
+    } else {
+        Arc::clone(&host_name)
+    };
+
+    let address = Address {
+        host,
+        port: bind.port(),
+    };
+    let scheme = match config.http.tls {
+        Some(_) => "https",
+        None => "http",
+    };
+    MemberPage {
+        url: format!("{scheme}://{address}/").into(),
+        host_name,
+    }
+}
+
+pub(crate) fn host_name() -> String {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().into_owned()
 }

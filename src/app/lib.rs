@@ -7,8 +7,10 @@ mod error;
 mod mirror_tasks;
 mod mirrors;
 mod owners;
+mod page_verdicts;
 mod probes;
 mod reload;
+mod role_log;
 mod service;
 mod signals;
 mod state_watch;
@@ -30,8 +32,6 @@ use tracing::{error, info};
 use truemirror_config::Config;
 use truemirror_http as http;
 use truemirror_metrics::Metrics;
-use truemirror_readiness::Depth;
-use truemirror_server::Sources as _;
 
 use self::connections::http_access;
 pub use self::daemon::Daemon;
@@ -43,9 +43,6 @@ use self::signals::Signals;
 /// A mirror that leads partitions as a broker needs time to give them back to the real brokers.
 const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
     truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
-
-/// The status page shows a cluster as silent after this time.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the
 /// mirrors of `path` on SIGHUP and after a change of the file.
@@ -85,6 +82,8 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
+        site = config.site_name(),
+        state_topic = config.state.topic.as_str(),
         "started"
     );
     systemd::notify_ready();
@@ -125,9 +124,6 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
 }
 
 fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
-    let view = daemon.view.clone();
-    let verdicts = move || view.readiness(Depth::Lag.request(None, PAGE_TIMEOUT));
-
     http::Sources {
         metrics: metrics.clone(),
         peers: daemon.view.peers_source(daemon.to_peers.clone()),
@@ -135,7 +131,7 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         readiness: daemon.view.readiness_source(),
         status: Arc::clone(&daemon.status),
         state_error: Some(daemon.state_error.clone()),
-        verdicts: Some(Arc::new(verdicts)),
+        verdicts: Some(page_verdicts::source(daemon.view.clone())),
     }
 }
 

@@ -3,14 +3,36 @@
 
 use truemirror_host::boxed;
 
+use crate::operate::command_report::Reporter;
 use crate::operate::route::find_listener;
 use crate::operate::target::{Choice, find_target};
 use crate::operate::{self, OperateError, StopArgs, SwitchArgs};
 use crate::{Command, exit};
 
-/// Returns the exit code. A command that calls no process is a wrong usage.
+/// Returns the exit code. A command that calls no process is a wrong usage. The log of the
+/// process gets the `name` with which the command was typed.
 #[boxed(?Send)]
-pub async fn call(command: Command) -> Result<u8, OperateError> {
+pub async fn call(command: Command, name: &str) -> Result<u8, OperateError> {
+    let mut reporter = Reporter::new(name, is_dry_run(&command));
+    let ending = run(command, &mut reporter).await;
+    reporter.end(&ending).await;
+    ending
+}
+
+const fn is_dry_run(command: &Command) -> bool {
+    match command {
+        Command::Start(args) => args.change.dry_run,
+        Command::Pause(args) => args.change.dry_run,
+        Command::Resume(args) | Command::Recover(args) => args.change.dry_run,
+        Command::Delete(args) => args.dry_run,
+        Command::Failover(args) | Command::Stop(args) => args.flags.change.dry_run,
+        Command::Switch(args) => args.flags.dry_run,
+        _ => false,
+    }
+}
+
+#[boxed(?Send)]
+async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateError> {
     let has_succeeded = match command {
         Command::Status(args) => return operate::status::status(&args).await,
         Command::List(args) => {
@@ -24,33 +46,39 @@ pub async fn call(command: Command) -> Result<u8, OperateError> {
         }
         Command::Start(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
-            operate::start(&target, &args.change, &args.exclude, args.removal).await?
+            operate::start(
+                &reporter.attach(target),
+                &args.change,
+                &args.exclude,
+                args.removal,
+            )
+            .await?
         }
         Command::Pause(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
-            operate::pause(&target, &args.change).await?
+            operate::pause(&reporter.attach(target), &args.change).await?
         }
         Command::Resume(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
-            operate::resume(&target, &args.change, args.removal).await?
+            operate::resume(&reporter.attach(target), &args.change, args.removal).await?
         }
         Command::Recover(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
-            operate::recover(&target, &args.change, args.removal).await?
+            operate::recover(&reporter.attach(target), &args.change, args.removal).await?
         }
         Command::Delete(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
-            operate::delete(&target, args.dry_run).await?
+            operate::delete(&reporter.attach(target), args.dry_run).await?
         }
-        Command::Stop(args) => return stop(args).await,
-        Command::Switch(args) => switch(args).await?,
+        Command::Failover(args) | Command::Stop(args) => return stop(args, reporter).await,
+        Command::Switch(args) => switch(args, reporter).await?,
         _ => return Ok(exit::USAGE),
     };
 
     Ok(exit::of_success(has_succeeded))
 }
 
-async fn stop(args: StopArgs) -> Result<u8, OperateError> {
+async fn stop(args: StopArgs, reporter: &mut Reporter) -> Result<u8, OperateError> {
     let to = args.direction.to.as_deref();
     let mut flags = args.flags;
     flags.wait |= flags.json;
@@ -65,10 +93,10 @@ async fn stop(args: StopArgs) -> Result<u8, OperateError> {
         to,
     };
     let target = find_target(&args.mirror, &args.route, choice).await?;
-    operate::stop(&target, &flags).await
+    operate::stop(&reporter.attach(target), &flags).await
 }
 
-async fn switch(args: SwitchArgs) -> Result<bool, OperateError> {
+async fn switch(args: SwitchArgs, reporter: &mut Reporter) -> Result<bool, OperateError> {
     let to = args.direction.to.as_deref();
     let mut flags = args.flags;
     if to.is_some() {
@@ -77,5 +105,5 @@ async fn switch(args: SwitchArgs) -> Result<bool, OperateError> {
 
     let choice = Choice::Move { verb: "switch", to };
     let target = find_target(&args.mirror, &args.route, choice).await?;
-    operate::switch(&target, &flags).await
+    operate::switch(&reporter.attach(target), &flags).await
 }

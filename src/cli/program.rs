@@ -1,11 +1,13 @@
 //! Runs a command line: loads the configuration, calls the command and chooses the exit code. Must
 //! not do the work of a command.
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::Arg;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
@@ -14,17 +16,20 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::BySide;
 use truemirror_kafka::record_format::hide_records;
 use truemirror_preflight::check::{self, GrantFlags, GrantOptions, Sites};
+use truemirror_preflight::plan::Detail;
 use truemirror_setup::init::InitArgs;
 use truemirror_setup::reverse::{ReverseArgs, ReverseError};
 use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::output::to_json;
+use truemirror_wire::mirror_rpc::CommandResult;
 
 use crate::call::call;
 use crate::drill::{DrillArgs, DrillError};
 use crate::logging::journal::write_error;
 use crate::logging::start_logging;
-use crate::replay::ReplayArgs;
+use crate::operate::command_report::{CommandReport, ERRORS_AND_REPORT};
+use crate::replay::{ReplayArgs, ReplayCommandError};
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 use crate::{CheckArgs, Command, CommandLine, MoveStatesArgs, PlanArgs, exit};
@@ -195,20 +200,29 @@ fn plan(args: &PlanArgs, site: Option<&str>) -> Result<u8, Reported> {
     let text = if args.json {
         plan.json()
     } else if args.verbose {
-        plan.to_string()
+        plan.text(&config, Detail::EachRow)
     } else {
-        plan.short()
+        plan.text(&config, Detail::Folded)
     };
     print(&text);
     Ok(exit::of_success(!plan.failed()))
 }
 
 fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
-    let text = runtime
-        .block_on(crate::move_states::run(&config, &args.to))
-        .map_err(|error| failed(chain(&*error)))?;
-    print(&text);
+    let (config, runtime) = prepare(&args.config, site, Some(ERRORS_AND_REPORT))?;
+    let moved = runtime.block_on(crate::move_states::run(&config, &args.to));
+
+    // All processes of the site have ended for the move.
+    let report = CommandReport {
+        name: "move-states",
+        mirror: None,
+        dry_run: false,
+        result: result_of(moved.is_ok()),
+        detail: Some(format!("from {} to {}", config.state.topic, args.to)),
+    };
+    report.log_here(&config);
+
+    print(&moved.map_err(|error| failed(chain(&*error)))?);
     Ok(exit::DONE)
 }
 
@@ -232,16 +246,34 @@ fn verify(args: &VerifyArgs, site: Option<&str>) -> Result<u8, Reported> {
 }
 
 fn replay(args: &ReplayArgs, site: Option<&str>) -> Result<u8, Reported> {
-    let (config, runtime) = prepare(&args.config, site, Some("error"))?;
-    match runtime.block_on(Box::pin(crate::replay::run(&config, args))) {
-        Ok(code) => Ok(code),
+    let (config, runtime) = prepare(&args.config, site, Some(reporting_level(args.json)))?;
+    let replayed = runtime.block_on(Box::pin(crate::replay::run(&config, args)));
+
+    let (result, detail) = match &replayed {
+        Ok(summary) => (summary.result, summary.extent.clone()),
+        Err(ReplayCommandError::NoConsent | ReplayCommandError::Declined) => {
+            (CommandResult::NotConfirmed, None)
+        }
+        Err(error) => (CommandResult::Failed, Some(chain(error).to_string())),
+    };
+    let report = CommandReport {
+        name: "replay",
+        mirror: args.mirror.as_deref(),
+        dry_run: args.dry_run,
+        result,
+        detail,
+    };
+    runtime.block_on(report.send_to_site(&config, &args.config.config));
+
+    match replayed {
+        Ok(summary) => Ok(summary.exit_code),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
         Err(reason) => Err(failed(chain(&reason))),
     }
 }
 
 fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
-    let (_, runtime) = prepare(&args.config, site, Some("error"))?;
+    let (config, runtime) = prepare(&args.config, site, Some(reporting_level(args.json)))?;
     let drilled = crate::drill::drill(
         args,
         site,
@@ -260,6 +292,15 @@ fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Rep
         report.to_string()
     };
     print(&text);
+
+    let command = CommandReport {
+        name: "drill",
+        mirror: args.mirror.as_deref(),
+        dry_run: false,
+        result: result_of(!report.failed()),
+        detail: None,
+    };
+    runtime.block_on(command.send_to_site(&config, &args.config.config));
     Ok(exit::of_success(!report.failed()))
 }
 
@@ -286,12 +327,39 @@ fn user(args: &UserArgs) -> Result<u8, Reported> {
 /// unless RUST_LOG is set.
 fn operate(command: Command) -> Result<u8, Reported> {
     start_logging(&errors_only()).map_err(failed)?;
-    match runtime()?.block_on(call(command)) {
+    let name = typed_name(std::env::args_os()).unwrap_or_default();
+    match runtime()?.block_on(call(command, &name)) {
         Ok(code) => Ok(code),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
         Err(reason) if reason.is_bad_config() => Err(bad_config(reason)),
         Err(reason) if reason.is_above_limit() => Err(fail(exit::ABOVE_LIMIT, reason)),
         Err(reason) => Err(failed(reason)),
+    }
+}
+
+/// The name of the command in this line. The real parser replaces an alias by its command.
+fn typed_name(line: impl Iterator<Item = OsString>) -> Option<String> {
+    let parser = clap::Command::new("truemirror")
+        .arg(Arg::new("site").long("site"))
+        .allow_external_subcommands(true);
+    let matches = parser.try_get_matches_from(line).ok()?;
+    matches.subcommand_name().map(str::to_owned)
+}
+
+/// The filter of the log for a command that reports itself. Scripts can read both streams as JSON.
+const fn reporting_level(prints_json: bool) -> &'static str {
+    if prints_json {
+        "error"
+    } else {
+        ERRORS_AND_REPORT
+    }
+}
+
+const fn result_of(has_succeeded: bool) -> CommandResult {
+    if has_succeeded {
+        CommandResult::Done
+    } else {
+        CommandResult::Failed
     }
 }
 

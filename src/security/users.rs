@@ -241,6 +241,11 @@ impl Users {
         self.0.len()
     }
 
+    #[doc(hidden)]
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// The user of this name.
     pub fn get(&self, name: &str) -> Option<&User> {
         self.0.get(name)

@@ -2,13 +2,14 @@
 //! which versions, and how long each may take. Must not know sockets, or what a call does.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tokio::time::timeout;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, error, warn};
 use truemirror_metrics::Metrics;
 use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::api::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -19,6 +20,8 @@ use truemirror_wire::mirror_rpc::*;
 use truemirror_wire::schema::{Message, Request};
 
 use super::access::Access;
+use super::call_outcome::{CallOutcome, error_label};
+use super::command_log::CommandLog;
 use super::connection_error::ConnectionError;
 use super::service::{Service, for_every_call};
 
@@ -31,6 +34,7 @@ pub(super) struct Dispatch<S> {
     pub(super) metrics: Metrics,
     pub(super) peer: SocketAddr,
     pub(super) access: Access,
+    pub(super) command_log: Arc<CommandLog>,
     pub(super) answer_timeout: Duration,
 }
 
@@ -41,6 +45,7 @@ macro_rules! calls {
         fn offered_calls(has_login: bool) -> Vec<ApiVersion> {
             let mut offered = vec![
                 ApiVersion::of::<ApiVersionsRequest>(),
+                ApiVersion::of::<ReportCommandRequest>(),
                 $( ApiVersion::of::<$request>(), )+
             ];
             if has_login {
@@ -73,17 +78,25 @@ macro_rules! calls {
                         )?;
                         Ok(ready(frame).boxed())
                     }
+                    ReportCommandRequest::API_KEY => {
+                        let report: ReportCommandRequest = decode_body(&header, &mut reader)?;
+                        let response = self.refusal(&report)?.unwrap_or_else(|| {
+                            self.command_log.report(&self.access, &report);
+                            ReportCommandResponse::default()
+                        });
+                        Ok(self.call::<ReportCommandRequest>(header, None, ready(response)))
+                    }
                     $(
                         $request::API_KEY => {
                             let request = decode_body::<$request>(&header, &mut reader)?;
-                            if !self.allows($request::API_KEY)? {
-                                let refused = self.not_allowed::<$request>();
-                                return Ok(self.call::<$request>(header, ready(refused)));
+                            let change = request.change();
+                            if let Some(refusal) = self.refusal(&request)? {
+                                return Ok(self.call::<$request>(header, change, ready(refusal)));
                             }
 
                             let service = self.service.clone();
                             let work = async move { service.$method(request).await };
-                            Ok(self.call::<$request>(header, work))
+                            Ok(self.call::<$request>(header, change, work))
                         }
                     )+
                     api_key => Err(ConnectionError::UnknownApi {
@@ -121,21 +134,6 @@ pub(super) fn decode_body<R: Request>(
             version,
             source,
         })
-}
-
-/// True for calls that change what is mirrored. The log says who made them.
-fn is_operator_call(api_key: i16) -> bool {
-    [
-        StartMirrorTopicsRequest::API_KEY,
-        StopMirrorTopicsRequest::API_KEY,
-        PauseMirrorTopicsRequest::API_KEY,
-        ResumeMirrorTopicsRequest::API_KEY,
-        DeleteClusterMirrorRequest::API_KEY,
-        RecoverMirrorTopicsRequest::API_KEY,
-        BeginSwitchRequest::API_KEY,
-        AbandonSourceRequest::API_KEY,
-    ]
-    .contains(&api_key)
 }
 
 /// Handles ApiVersions. An unknown version of this request gets a response in version 0, with
@@ -177,8 +175,11 @@ pub(super) fn answer_api_versions(
 }
 
 impl<S: Service> Dispatch<S> {
-    /// True if the user of this connection may make this call.
-    fn allows(&self, api_key: i16) -> Result<bool, ConnectionError> {
+    /// The response to a request that the user of this connection may not make.
+    fn refusal<R: MirrorRequest<Response: MirrorResponse>>(
+        &self,
+        request: &R,
+    ) -> Result<Option<R::Response>, ConnectionError> {
         let roles = self
             .access
             .roles()
@@ -186,38 +187,29 @@ impl<S: Service> Dispatch<S> {
                 user: self.access.name().to_owned(),
             })?;
 
-        Ok(if api_key == WriteMirrorStatesRequest::API_KEY {
-            roles.may_write_states()
-        } else if is_operator_call(api_key) {
-            roles.may_change()
+        let (is_allowed, role) = if R::API_KEY == WriteMirrorStatesRequest::API_KEY {
+            (roles.may_write_states(), "peer")
+        } else if request.change().is_some() {
+            (roles.may_change(), "operator")
         } else {
-            roles.may_look()
-        })
-    }
-
-    fn not_allowed<R: Request>(&self) -> R::Response
-    where
-        R::Response: MirrorResponse,
-    {
-        let role = if is_operator_call(R::API_KEY) {
-            "operator"
-        } else {
-            "peer"
+            (roles.may_look(), "observer")
         };
+        if is_allowed {
+            return Ok(None);
+        }
 
         let api = R::NAME;
         let user = self.access.name();
         warn!(peer = %self.peer, user, api, "call refused, the user lacks the role {role}");
         let message = format!("{api} needs the role {role}, which user {user:?} does not have");
-        R::Response::refused(
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            Some(message.into()),
-        )
+        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        Ok(Some(R::Response::refused(code, Some(message.into()))))
     }
 
-    fn call<R: Request>(
+    fn call<R: MirrorRequest>(
         &self,
         header: RequestHeader,
+        change: Option<RequestedChange>,
         work: impl Future<Output = R::Response> + Send + 'static,
     ) -> BoxFuture<'static, ResponseFrame>
     where
@@ -226,8 +218,11 @@ impl<S: Service> Dispatch<S> {
         let limit = self.answer_timeout;
         let peer = self.peer;
         let metrics = self.metrics.clone();
-        let access = self.access.clone();
         let refuse = |code, message: String| R::Response::refused(code, Some(message.into()));
+
+        let command_log = Arc::clone(&self.command_log);
+        let client_id = header.client_id.as_deref();
+        let line = change.map(|change| command_log.begin(&self.access, client_id, R::NAME, change));
 
         let answering = async move {
             let response = timeout(limit, work).await.unwrap_or_else(|_| {
@@ -240,19 +235,11 @@ impl<S: Service> Dispatch<S> {
 
             let code = response.error_code();
             count_request::<R>(&metrics, code);
-            let client_id = header.client_id.as_deref();
-            let error = error_label(code);
-            if is_operator_call(R::API_KEY) {
-                let user = access.name();
-                info!(
-                    peer = %peer,
-                    user,
-                    client_id,
-                    api = R::NAME,
-                    error,
-                    "operator call answered"
-                );
+            if let Some(line) = line {
+                command_log.end(line, CallOutcome::of::<R>(&response));
             } else {
+                let client_id = header.client_id.as_deref();
+                let error = error_label(code);
                 debug!(peer = %peer, client_id, api = R::NAME, error, "call answered");
             }
 
@@ -271,11 +258,6 @@ impl<S: Service> Dispatch<S> {
         };
         answering.boxed()
     }
-}
-
-/// The value of the label `error`.
-fn error_label(code: ErrorCode) -> &'static str {
-    code.mirror_name().unwrap_or("unknown")
 }
 
 fn count_request<R: Request>(metrics: &Metrics, code: ErrorCode) {
@@ -297,7 +279,7 @@ mod tests {
             keys,
             [
                 18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000, 10001, 10002, 10003,
-                10004, 10005
+                10004, 10005, 10006
             ]
         );
         for range in offered {

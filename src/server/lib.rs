@@ -6,7 +6,9 @@
 
 mod access;
 mod call_error;
+mod call_outcome;
 mod changes;
+mod command_log;
 mod connection;
 mod connection_error;
 mod delete;
@@ -25,13 +27,14 @@ mod service;
 mod start;
 mod stop;
 mod switch;
+mod users_watch;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use truemirror_config::Limits;
@@ -41,6 +44,7 @@ use truemirror_security::{ConnectionLimit, TlsServer};
 
 use self::access::Access;
 pub use self::access::ListenerSecurity;
+use self::command_log::CommandLog;
 use self::connection::Connection;
 use self::connection_error::{ConnectionError, ErrorLog};
 use self::dispatch::Dispatch;
@@ -50,6 +54,7 @@ pub use self::mirror_service::{
     ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, Sources, StatusSource,
 };
 pub use self::service::Service;
+use self::users_watch::watch_users;
 
 /// The bounds of the listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,12 +114,13 @@ pub async fn serve<S: Service>(
     stop: CancellationToken,
 ) {
     let listener = Listener::Tcp(listener);
-    serve_port(listener, service, metrics, options, security, stop).await;
+    serve_port(listener, None, service, metrics, options, security, stop).await;
 }
 
-/// [`serve`] on any port of the host.
+/// [`serve`] on any port of the host. The log names the `site` with each command.
 pub async fn serve_port<S: Service>(
     mut listener: Listener,
+    site: Option<Arc<str>>,
     service: S,
     metrics: Metrics,
     options: ListenerOptions,
@@ -128,29 +134,21 @@ pub async fn serve_port<S: Service>(
 
     let options = Arc::new(options);
     let security = Arc::new(security);
-    let mut reload_task = None;
-    let mut next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
     let error_log = Arc::new(ErrorLog::new(metrics.clone()));
     let connection_limit = ConnectionLimit::new(options.connections);
     let mut connections = JoinSet::new();
+
+    // A task of its own reads the file, so that new connections do not wait.
+    let mut users_watch = JoinSet::new();
+    if let Some(users) = security.users.clone() {
+        users_watch.spawn(watch_users(users, site.clone()));
+    }
 
     loop {
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => continue,
-            () = sleep_until(next_reload) => {
-                // A task of its own reads the file, so that new connections do not wait. Only one
-                // such task runs. Errors of the file are logged there.
-                if let Some(users) = security.users.clone()
-                    && reload_task.as_ref().is_none_or(AbortHandle::is_finished)
-                {
-                    let reload = async move { drop(users.current().await) };
-                    reload_task = Some(connections.spawn(reload));
-                }
-                next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
-                continue;
-            }
             accepted = listener.accept() => accepted,
         };
 
@@ -183,6 +181,7 @@ pub async fn serve_port<S: Service>(
                 metrics: metrics.clone(),
                 peer,
                 access: Access::Anybody,
+                command_log: Arc::new(CommandLog::new(site.clone(), peer)),
                 answer_timeout: options.answer_timeout,
             },
             options: Arc::clone(&options),
@@ -261,9 +260,6 @@ async fn accept_connection<S: Service>(
         connection.serve(stream, login(true)).await;
     }
 }
-
-/// How often the users file is read: a removed user loses access this soon.
-const USERS_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -107,6 +107,7 @@ untranslated! {
     mirror_rpc::PauseMirrorTopicsRequest,
     mirror_rpc::ReadMirrorStatesRequest,
     mirror_rpc::RecoverMirrorTopicsRequest,
+    mirror_rpc::ReportCommandRequest,
     mirror_rpc::ResumeMirrorTopicsRequest,
     mirror_rpc::StartMirrorTopicsRequest,
     mirror_rpc::StopMirrorTopicsRequest,

@@ -19,6 +19,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("truemirror_kafka::network", "truemirror::kafka"),
     ("truemirror_kafka::records", "truemirror::kafka"),
     ("truemirror_mirror::takeovers", "truemirror::mirror::turns"),
+    ("truemirror_server::command_log", "truemirror::server::dispatch"),
     ("truemirror_sync::access", "truemirror::sync"),
     ("truemirror_sync::configs::bulk_fill", "truemirror::sync::fill_configs"),
     ("truemirror_sync::groups::configs", "truemirror::sync::group_configs"),
@@ -136,6 +137,10 @@ mod tests {
                 "truemirror_failover::switch::run",
                 "truemirror::sync::switch::run",
             ),
+            (
+                "truemirror_server::command_log",
+                "truemirror::server::dispatch",
+            ),
             ("truemirror_sync::access::acls", "truemirror::sync::acls"),
             ("truemirror_sync::topics", "truemirror::sync::topics"),
         ];
@@ -147,6 +152,7 @@ mod tests {
             "truemirror::kafka::group=debug,truemirror::kafka=warn",
             "warn,truemirror::sync=debug,truemirror::sync::switch=off",
             "truemirror::sync::acls",
+            "warn,truemirror::server::dispatch=info",
         ] {
             let released: Targets = directives.parse().unwrap();
             let now: Targets = directives_for_modules(directives).parse().unwrap();

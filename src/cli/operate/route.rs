@@ -151,7 +151,7 @@ pub(super) fn runs_mirror(report: &Report, mirror: &str) -> bool {
     verdicts.any(|verdict| verdict.is_local && verdict.mirror == mirror)
 }
 
-fn listener_address(config: &Config) -> Address {
+pub(super) fn listener_address(config: &Config) -> Address {
     if let Some(advertised) = &config.listener.advertised {
         return advertised.clone();
     }

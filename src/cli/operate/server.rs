@@ -12,19 +12,21 @@ use truemirror_domain::error_chain::chain;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::errors::is_login_failure;
 use truemirror_kafka::network::peer::connect;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorResponse,
+    COMMAND_CLIENT_ID, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
+    MirrorRequest, MirrorResponse, client_id_of_command,
 };
-use truemirror_wire::schema::Request;
 
+use super::invocation::Invocation;
 use super::messages::refusal;
 
 /// The listener to call.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
-    /// Address of the listener of any truemirror process of the destination
+    /// Address of the listener of any truemirror process of the site
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -43,6 +45,9 @@ pub struct ServerArgs {
     /// The value of `--site`, which chooses the login if `command_config` is the file of a pair.
     #[arg(from_global)]
     pub site: Option<String>,
+    /// Set for the calls of a command that changes something.
+    #[arg(skip)]
+    pub invocation: Option<Arc<Invocation>>,
 }
 
 impl ServerArgs {
@@ -61,22 +66,36 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-/// The first thing to check after a failed connection.
-const fn advice(error: &ConnectError) -> &'static str {
-    match error {
-        ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
-            "The port is open. If truemirror closed the connection, its log says why. It refuses a \
-             connection while it has limits.connections busy connections, or half as many from \
-             this address."
-        }
-        _ => "Check that the process runs.",
+/// The fact and the first thing to do after a failed connection.
+fn connect_failure(server: &Address, error: &ConnectError) -> String {
+    let cause = chain(error);
+    if is_login_failure(error) {
+        return format!(
+            "truemirror answers, but the login has failed: {cause}\n\
+             Correct the login in the file of --command-config, or in [peers.security]."
+        );
     }
+
+    let advice = match error {
+        ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
+            "The port is open. A process closes new connections while limits.connections are \
+             busy, or half as many of one host.\n\
+             Read its log, which has the cause."
+        }
+        _ => {
+            "Check that the process runs. If its listener.bind is another address, add --server \
+             HOST:PORT"
+        }
+    };
+    format!("no truemirror answers at {server}: {cause}\n{advice}")
 }
 
-fn retry_advice(code: ErrorCode) -> &'static str {
+fn refusal_advice(code: ErrorCode) -> &'static str {
     if code.is_of_coordinator() {
-        "\nRepeat the command. If the destination has other processes, name another one with \
-         --server."
+        "\nRepeat the command. If the site has other processes, name another one with --server \
+         HOST:PORT"
+    } else if code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+        "\nNothing was changed. Name the login of an operator with --command-config FILE"
     } else {
         ""
     }
@@ -84,7 +103,7 @@ fn retry_advice(code: ErrorCode) -> &'static str {
 
 fn outcome_advice(error: &RequestError) -> &'static str {
     if error.outcome_unknown() {
-        "\nThe command may have taken effect. Check with truemirror describe."
+        "\nThe command may have taken effect. To find out, run: truemirror status"
     } else {
         ""
     }
@@ -95,13 +114,7 @@ fn outcome_advice(error: &RequestError) -> &'static str {
 #[non_exhaustive]
 pub enum OperateError {
     /// No connection.
-    #[error(
-        "no truemirror answers at {server}: {}\n\
-         {} Its listener has the address listener.bind of the configuration. To name another \
-         address, use --server HOST:PORT or TRUEMIRROR_SERVER.",
-        chain(.source),
-        advice(.source)
-    )]
+    #[error("{}", connect_failure(.server, .source))]
     Unreachable {
         /// The listener.
         server: Address,
@@ -110,8 +123,8 @@ pub enum OperateError {
     },
     /// Another program, or another version.
     #[error(
-        "{server} is not the listener of a truemirror of this version: {source}\n--server must \
-         name the listener of truemirror (listener.bind, port 9494 by default), not a Kafka \
+        "{server} is not the listener of a truemirror of this version: {source}\n\
+         Give --server the address of listener.bind (port 9494 by default), not that of a Kafka \
          broker."
     )]
     NotOurs {
@@ -129,7 +142,7 @@ pub enum OperateError {
         source: RequestError,
     },
     /// The server refused the whole call.
-    #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), retry_advice(*.code))]
+    #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), refusal_advice(*.code))]
     Refused {
         /// The command or the mirror.
         what: String,
@@ -140,8 +153,8 @@ pub enum OperateError {
     },
     /// No topic matches.
     #[error(
-        "mirror {mirror}: no topic matches {patterns}; truemirror describe --mirror {mirror} \
-         lists its topics"
+        "mirror {mirror}: no topic matches {patterns}\n\
+         To list its topics, run: truemirror describe --mirror {mirror}"
     )]
     NoTopic {
         /// The mirror.
@@ -153,11 +166,7 @@ pub enum OperateError {
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// `stop` or `switch` without a terminal and without `--yes`.
-    #[error(
-        "this command makes the copies ordinary, writable topics. That is one-way: only a mirror \
-         in the other direction leads back (pause is reversible). There is no terminal for the \
-         confirmation: add --yes to go on, or --dry-run to see the effect."
-    )]
+    #[error("Nothing was changed: there is no terminal for the confirmation. To go on, add --yes")]
     NoConsent,
     /// A failover now would lose more than the command line allows.
     #[error("a failover now would lose too much, or an unknown number of records: {0}")]
@@ -220,6 +229,7 @@ pub(super) struct Server {
     address: Address,
     connection: Connection,
     timeout: Duration,
+    invocation: Option<Arc<Invocation>>,
 }
 
 /// TLS and login of the command line.
@@ -237,20 +247,35 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 impl Server {
     /// Connects to the process that the command line names.
     pub(super) async fn connect(args: &ServerArgs) -> Result<Self, OperateError> {
-        Self::connect_to(&args.server, &secured(args)?, args.timeout).await
+        let invocation = args.invocation.clone();
+        Self::open(&args.server, &secured(args)?, args.timeout, invocation).await
     }
 
+    /// Connects for calls that change nothing.
     pub(super) async fn connect_to(
         address: &Address,
         secured: &Secured,
         timeout: Duration,
+    ) -> Result<Self, OperateError> {
+        Self::open(address, secured, timeout, None).await
+    }
+
+    async fn open(
+        address: &Address,
+        secured: &Secured,
+        timeout: Duration,
+        invocation: Option<Arc<Invocation>>,
     ) -> Result<Self, OperateError> {
         let unreachable = |source| OperateError::Unreachable {
             server: address.clone(),
             source,
         };
         let tasks = TaskTracker::new();
-        let client_id = Arc::from("truemirror-cli");
+        let client_id = match &invocation {
+            Some(invocation) => client_id_of_command(&invocation.name).into(),
+            None => COMMAND_CLIENT_ID.into(),
+        };
+
         let connection = connect(address, secured, client_id, timeout, &tasks)
             .await
             .map_err(unreachable)?;
@@ -258,6 +283,7 @@ impl Server {
             address: address.clone(),
             connection,
             timeout,
+            invocation,
         })
     }
 
@@ -273,15 +299,25 @@ impl Server {
 
     /// The response, also if it is an error. Retries until the time limit while the coordinator
     /// moves or loads.
-    pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, OperateError>
+    pub(super) async fn call<R: MirrorRequest>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, OperateError>
     where
         R::Response: MirrorResponse,
     {
+        if let Some(invocation) = &self.invocation {
+            invocation.note_request(request);
+        }
+
         let deadline = Instant::now() + self.timeout;
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
             let response = self.connection.call(request, time_left).await;
             let response = response.map_err(|source| self.request_error(source))?;
+            if let Some(invocation) = &self.invocation {
+                invocation.note_results(R::results(&response));
+            }
 
             let is_too_late_to_retry = || Instant::now() + RETRY_PAUSE >= deadline;
             if !response.error_code().is_of_coordinator() || is_too_late_to_retry() {
@@ -293,7 +329,7 @@ impl Server {
 
     /// Sends a call that older versions lack; `None` if the process does not know it. Fails if the
     /// process refuses the request. `what` names the command or the mirror.
-    pub(super) async fn call_if_known<R: Request>(
+    pub(super) async fn call_if_known<R: MirrorRequest>(
         &self,
         what: &str,
         request: &R,

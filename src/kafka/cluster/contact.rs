@@ -17,6 +17,7 @@ use crate::network::sign_of_life::SignOfLife;
 pub struct Contact {
     mirror: String,
     side: Side,
+    cluster: Option<String>,
     seen: Mutex<Seen>,
     sign_of_life: SignOfLife,
 }
@@ -45,6 +46,7 @@ impl Contact {
         Self {
             mirror: mirror.to_owned(),
             side,
+            cluster: None,
             seen: Mutex::default(),
             sign_of_life: SignOfLife::default(),
         }
@@ -54,6 +56,7 @@ impl Contact {
     #[doc(hidden)]
     pub fn of(mirror: &str, cluster: &Cluster) -> Self {
         Self {
+            cluster: Some(cluster.name().to_owned()),
             sign_of_life: cluster.inner.sign_of_life.clone(),
             ..Self::new(mirror, cluster.side())
         }
@@ -68,7 +71,8 @@ impl Contact {
         };
 
         if earlier_error.is_some() {
-            info!(mirror = %self.mirror, side = %self.side, "cluster answers again");
+            let cluster = &self.cluster;
+            info!(cluster, mirror = %self.mirror, side = %self.side, "cluster answers again");
         }
     }
 
@@ -96,6 +100,7 @@ impl Contact {
 
         if is_first_failure {
             warn!(
+                cluster = self.cluster,
                 mirror = %self.mirror,
                 side = %self.side,
                 error = %message,

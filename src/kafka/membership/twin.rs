@@ -7,7 +7,7 @@ use kafka_protocol::messages::DescribeGroupsRequest;
 use tokio_util::task::TaskTracker;
 use truemirror_wire::api::admin::text;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
-use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
+use truemirror_wire::mirror_rpc::{DescribeClusterMirrorsRequest, PEER_CLIENT_ID};
 
 use super::{GroupMember, Identity};
 use crate::cluster::Lane;
@@ -43,7 +43,7 @@ impl GroupMember {
         }
 
         let tasks = TaskTracker::new();
-        let client_id = "truemirror-peer".into();
+        let client_id = PEER_CLIENT_ID.into();
         let listener = peer::connect(&address, &self.options.peers, client_id, TIMEOUT, &tasks);
         let listener = listener.await.ok()?;
         let request = DescribeClusterMirrorsRequest::default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use truemirror_wire::mirror_rpc::PEER_CLIENT_ID;
 use truemirror_wire::schema::Request;
 
 use crate::network::connect::{Address, ConnectError};
@@ -111,7 +112,7 @@ impl Peers {
             return Ok(connection.clone());
         }
 
-        let client_id = "truemirror-peer".into();
+        let client_id = PEER_CLIENT_ID.into();
         let connection =
             connect(address, &self.secured, client_id, time_limit, &self.tasks).await?;
         *slot = Some(connection.clone());

@@ -41,6 +41,7 @@ impl ServerArgs {
             command_config: self.command_config.clone(),
             timeout: self.timeout,
             site: None,
+            invocation: None,
         }
     }
 }
@@ -188,10 +189,7 @@ pub struct SwitchArgs {
 
 impl MirrorArgs {
     fn target(&self) -> Target {
-        Target {
-            server: self.server.plain(),
-            mirror: self.mirror.clone(),
-        }
+        Target::new(self.server.plain(), &self.mirror)
     }
 }
 
@@ -300,10 +298,7 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
-    let target = Target {
-        server: args.server.plain(),
-        mirror: args.mirror.clone(),
-    };
+    let target = Target::new(args.server.plain(), &args.mirror);
     let flags = SwitchFlags {
         topics: args.topics.clone(),
         dry_run: args.dry_run,

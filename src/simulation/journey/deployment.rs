@@ -327,7 +327,8 @@ impl Deployment {
             Output::Stdout.take();
             Output::Stderr.take();
             let command = CommandLine::read(line.split(' ')).unwrap().command;
-            let result = call(command).await;
+            let name = line.split(' ').nth(1).unwrap();
+            let result = call(command, name).await;
 
             let output = Output::Stdout.take();
             let errors = Output::Stderr.take();

@@ -121,6 +121,7 @@ async fn run_acts(
                     "destination topic is kept: the topic was paused or stopped, or on_divergence \
                      was changed"
                 );
+                log_end_of_repair(context, topic, "an operator has withdrawn it");
                 continue;
             }
             Next::Create => {
@@ -138,6 +139,11 @@ async fn run_acts(
                 note_repair(context, topic, OffsetsByPartition::new()).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
+                log_end_of_repair(
+                    context,
+                    topic,
+                    "the topic is created anew, and its copy begins",
+                );
                 return Ok(Some(Ready {
                     destination_topic_id: topic_id,
                     partitions: count(&new_copy),
@@ -203,11 +209,15 @@ async fn run_acts(
                 begin_anew(context, topic, topic_id, reason).await?;
                 // Owners begin anew when the record of the topic has its id and no mark.
                 remove_mark(context, topic, ids(topic_id)).await?;
+                if is_marked {
+                    log_end_of_repair(context, topic, "the logs agree, and the copy goes on");
+                }
             }
             Err(RepairError::Fatal(obstacle)) => {
                 // Under the mark, the owners would replace the reason and begin again.
                 if is_marked {
                     remove_mark(context, topic, ids(topic_id)).await?;
+                    log_end_of_repair(context, topic, "it is given up, and the topic stays FAILED");
                 }
                 give_up(context, topic, topic_id, &obstacle).await?;
             }
@@ -219,6 +229,11 @@ async fn run_acts(
     Err(StepError::Waiting(
         "the destination topic keeps changing while truemirror recreates it".into(),
     ))
+}
+
+fn log_end_of_repair(context: &Context, topic: &str, outcome: &str) {
+    let site = context.destination.name();
+    info!(site, mirror = %context.mirror, %topic, "repair ends: {outcome}");
 }
 
 /// Creates the deleted topic again. Returns its number of partitions.
@@ -306,22 +321,23 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
     }
 
     let reason = reasons::present_reason(context, topic, value, Repair::Unhindered);
-    let reason = reason_text::encode(&reason);
+    let code = reason_text::code_name(&reason);
+    let reason = &reason.facts;
+    let mirror = &context.mirror;
+    let site = context.destination.name();
     if context.settings.on_divergence == OnDivergence::Truncate {
         foresee_truncation(context, subject, partition).await?;
         warn!(
-            mirror = %context.mirror, %topic, partition, offset, %reason,
-            "destination topic differs from its source: truemirror removes the records that only \
-             the destination has"
+            site, %mirror, %topic, partition, offset, code, %reason,
+            "repair begins: the copy differs; truemirror removes the records that only {site} has"
         );
     } else {
         check_later_steps(subject, Extent::Topic).await?;
         warn!(
-            mirror = %context.mirror, %topic, partition, offset, %reason,
+            site, %mirror, %topic, partition, offset, code, %reason,
             deleted_topic_id = %topic_id, deleted_partitions = count(subject.topics.destination),
-            "destination topic differs from its source: truemirror deletes it with all of its \
-             partitions, and copies the topic again from the beginning. Groups go on at their \
-             offsets, or at the first record that differs"
+            "repair begins: the copy differs; truemirror deletes it, and copies the topic again \
+             from the beginning"
         );
     }
 

@@ -10,6 +10,7 @@ use truemirror_coordinator::{Pairing, StartedBy, TurnError};
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::names::abridged;
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;
@@ -130,7 +131,8 @@ impl Turns {
         match result {
             Ok(topics) if topics.is_empty() => {}
             Ok(topics) => {
-                info!(%mirror, ?topics, "the mirror takes its turn");
+                let topics = abridged(&Vec::from_iter(topics), 5);
+                info!(%mirror, topics, "the mirror takes its turn");
                 return true;
             }
             Err(error @ TurnError::Unread) if !had_failed => {

@@ -6,6 +6,8 @@
 //! tag. A peer that does not know them skips them.
 
 mod changes;
+mod changing_calls;
+mod commands;
 mod epochs;
 mod failovers;
 mod readiness;
@@ -16,6 +18,8 @@ mod views;
 use std::sync::Arc;
 
 pub use self::changes::*;
+pub use self::changing_calls::*;
+pub use self::commands::*;
 pub use self::epochs::*;
 pub use self::failovers::*;
 pub use self::readiness::*;
@@ -87,4 +91,5 @@ mirror_responses! {
     DescribeStopsResponse
     DescribeCopiesResponse
     DescribeSignsResponse
+    ReportCommandResponse
 }

@@ -1,6 +1,7 @@
 //! Metrics, alerts and the status page of a running mirror.
 
 mod gauges;
+mod log;
 mod metrics_and_load;
 mod prometheus;
 mod status_page;

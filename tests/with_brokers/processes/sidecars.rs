@@ -104,6 +104,13 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     .await;
     wait_described(&mut one, "MIRRORING").await;
 
+    // One of the two commands was forwarded. Each has its line where the operator has called.
+    for (daemon, name) in [(&one, "command=\"pause\""), (&other, "command=\"resume\"")] {
+        daemon.wait_logged(&[name, "truemirror-cli"]).await;
+        let lines = daemon.log_lines_with(&["command="]);
+        assert_eq!(lines.len(), 1, "{lines:#?}");
+    }
+
     one.kill();
     let taken_over = all_flow(destination, &topic).await;
     let limit = SESSION + Duration::from_secs(5);

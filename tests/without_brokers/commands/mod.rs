@@ -5,6 +5,8 @@ mod distance;
 mod from_mirrormaker;
 mod grants;
 mod init;
+mod log;
+mod moves;
 mod offline;
 mod operator;
 mod properties_file;

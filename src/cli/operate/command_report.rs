@@ -1,0 +1,178 @@
+//! Gives a command its line in the log if it has made no changing call: a dry run, a command that
+//! refuses by itself, or one that needs no process. Must not change the result of a command.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tracing::info;
+use truemirror_config::Config;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{CommandResult, ReportCommandRequest};
+
+use super::arguments::RouteArgs;
+use super::invocation::Invocation;
+use super::route::{Route, listener_address};
+use super::server::{OperateError, Server, ServerArgs};
+use super::target::Target;
+use crate::exit;
+
+/// The filter of a command's own log that shows errors and the line of [`CommandReport::log_here`].
+pub(crate) const ERRORS_AND_REPORT: &str = concat!("error,", module_path!(), "=info");
+
+/// The time limit of a report to one listener. The operator has the result already, and waits.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A command that has ended.
+pub(crate) struct CommandReport<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) mirror: Option<&'a str>,
+    pub(crate) dry_run: bool,
+    pub(crate) result: CommandResult,
+    pub(crate) detail: Option<String>,
+}
+
+impl CommandReport<'_> {
+    /// Reports to a process of this site, or else of the other site. If none takes the report of a
+    /// change, the command logs it itself.
+    pub(crate) async fn send_to_site(&self, config: &Config, file: &Path) {
+        for listener in listeners(config, file) {
+            if self.send(&listener).await {
+                return;
+            }
+        }
+        if !self.dry_run {
+            self.log_here(config);
+        }
+    }
+
+    /// Writes the line to standard error.
+    pub(crate) fn log_here(&self, config: &Config) {
+        info!(
+            command = self.name,
+            site = config.site_name(),
+            user = env::var("USER").ok(),
+            result = self.result_in_words(),
+            mirror = self.mirror,
+            detail = self.detail,
+            "no process has logged this command"
+        );
+    }
+
+    /// True if the process has logged the command.
+    async fn send(&self, listener: &ServerArgs) -> bool {
+        let request = ReportCommandRequest {
+            command: self.name.into(),
+            mirror_name: self.mirror.map(Arc::from),
+            result: self.result_in_words().into(),
+            detail: self.detail.as_deref().map(Arc::from),
+        };
+        let sending = Box::pin(async {
+            let server = Server::connect(listener).await?;
+            server.call_if_known(self.name, &request).await
+        });
+        matches!(timeout(REPORT_TIMEOUT, sending).await, Ok(Ok(Some(_))))
+    }
+
+    fn result_in_words(&self) -> String {
+        if self.dry_run {
+            self.result.of_dry_run()
+        } else {
+            self.result.to_string()
+        }
+    }
+}
+
+/// The listeners for a command that has no flags for them. Their variables count all the same.
+fn listeners(config: &Config, file: &Path) -> Vec<ServerArgs> {
+    let named_server = env::var("TRUEMIRROR_SERVER").ok();
+    let named_server = named_server.and_then(|address| address.parse().ok());
+    let route = RouteArgs {
+        config: file.to_owned(),
+        is_config_given: true,
+        is_server_given: named_server.is_some(),
+    };
+    let given = ServerArgs {
+        server: named_server.unwrap_or_else(|| listener_address(config)),
+        command_config: env::var_os("TRUEMIRROR_COMMAND_CONFIG").map(PathBuf::from),
+        timeout: REPORT_TIMEOUT,
+        site: config.site.clone(),
+        invocation: None,
+    };
+
+    // A pipe cannot be read again.
+    let route = file.is_file().then(|| Route::new(&given, &route));
+    match route {
+        Some(Ok(route)) => route.listeners,
+        Some(Err(_)) | None => vec![given],
+    }
+}
+
+/// Sees to it that a command which calls a process has exactly one line in its log.
+pub(crate) struct Reporter {
+    invocation: Arc<Invocation>,
+    dry_run: bool,
+    /// The listener and the mirror of the command.
+    target: Option<(ServerArgs, String)>,
+}
+
+impl Reporter {
+    pub(crate) fn new(name: &str, dry_run: bool) -> Self {
+        Self {
+            invocation: Arc::new(Invocation::new(name)),
+            dry_run,
+            target: None,
+        }
+    }
+
+    /// The same target, whose calls carry the name of the command.
+    pub(crate) fn attach(&mut self, mut target: Target) -> Target {
+        target.server.invocation = Some(Arc::clone(&self.invocation));
+        self.target = Some((target.server.clone(), target.mirror.clone()));
+        target
+    }
+
+    /// Takes the exit code or the error of the command.
+    pub(crate) async fn end(self, ending: &Result<u8, OperateError>) {
+        let invocation = &self.invocation;
+        // The process has logged the changing call.
+        if invocation.has_sent_change() {
+            return;
+        }
+        let Some(((listener, mirror), result)) = self.target.as_ref().zip(self.result(ending))
+        else {
+            return;
+        };
+
+        let report = CommandReport {
+            name: &invocation.name,
+            mirror: Some(mirror),
+            dry_run: self.dry_run,
+            result,
+            detail: match ending {
+                Err(_) if result == CommandResult::NotConfirmed => None,
+                Err(error) => Some(error.first_line()),
+                Ok(_) => invocation.refusal(),
+            },
+        };
+        report.send(listener).await;
+    }
+
+    /// `None` if the process does not respond, so that a report would only delay the error.
+    fn result(&self, ending: &Result<u8, OperateError>) -> Option<CommandResult> {
+        Some(match ending {
+            Ok(_) if self.invocation.has_found_running_switch() => CommandResult::AlreadyRunning,
+            Ok(exit::DONE) if self.dry_run => CommandResult::Done,
+            Ok(exit::DONE) => CommandResult::NothingToDo,
+            Err(OperateError::Unreachable { .. } | OperateError::Request { .. }) => return None,
+            Err(OperateError::NoConsent | OperateError::Declined) => CommandResult::NotConfirmed,
+            Err(OperateError::Refused {
+                code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                ..
+            }) => CommandResult::NotAuthorized,
+            Ok(_) | Err(_) => CommandResult::Refused,
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! One run of a changing command, as far as the log of a process needs it. Must not send anything.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use truemirror_wire::mirror_rpc::{ChangeResults, MirrorRequest};
+
+/// The facts that all connections of one command share.
+#[derive(Debug, Default)]
+pub struct Invocation {
+    /// The name of the command, as it was typed.
+    pub(super) name: String,
+    has_sent_change: AtomicBool,
+    has_found_running_switch: AtomicBool,
+    refusal: OnceLock<String>,
+}
+
+impl Invocation {
+    pub(super) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn note_request(&self, request: &impl MirrorRequest) {
+        if request.change().is_some_and(|change| !change.dry_run) {
+            self.has_sent_change.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn note_results(&self, results: ChangeResults<'_>) {
+        let ChangeResults::Switch(switch) = results else {
+            return;
+        };
+        self.has_found_running_switch
+            .store(switch.was_running, Ordering::Relaxed);
+        if let Some(obstacle) = &switch.obstacle {
+            self.note_refusal(obstacle);
+        }
+    }
+
+    /// Keeps the first cause for which the command does not go on.
+    pub(super) fn note_refusal(&self, cause: &str) {
+        self.refusal.get_or_init(|| cause.to_owned());
+    }
+
+    pub(super) fn has_sent_change(&self) -> bool {
+        self.has_sent_change.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_found_running_switch(&self) -> bool {
+        self.has_found_running_switch.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.refusal.get().cloned()
+    }
+}

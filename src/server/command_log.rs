@@ -1,0 +1,193 @@
+//! Logs the calls of operators. Each call has a line, and one line of each command has the field
+//! `command`. It is in the process that the operator has called, which alone knows the caller. Must
+//! not handle a call.
+//!
+//! The texts of a caller are string fields, which both formats of the log quote and escape. No line
+//! has the field `topic`, because the log shortens bursts of such lines.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tracing::info;
+use truemirror_security::Roles;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
+    COMMAND_CLIENT_ID, OperatorAct, PEER_CLIENT_ID, ReportCommandRequest, RequestedChange,
+    typed_name,
+};
+
+use super::access::Access;
+use super::call_outcome::{CallOutcome, error_label};
+
+/// The most characters of a name and of another text of a caller.
+const NAME_CHARS: usize = 64;
+const TEXT_CHARS: usize = 250;
+
+/// The log of one connection.
+pub(super) struct CommandLog {
+    site: Option<Arc<str>>,
+    peer: SocketAddr,
+    /// A call that the command line may repeat. Only the next call, or the end of the connection,
+    /// tells whether its error was the result of the command.
+    last_attempt: Mutex<Option<CallLine>>,
+}
+
+/// A call that is not the command itself.
+#[derive(Clone, Copy)]
+enum Step {
+    Forwarded,
+    /// The command line reports a whole dry run at its end, and a question leads to a further call.
+    Preview,
+    Retried,
+    AbandonSource,
+}
+
+impl Step {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Forwarded => "forwarded",
+            Self::Preview => "preview",
+            Self::Retried => "retried",
+            Self::AbandonSource => "abandon-source",
+        }
+    }
+}
+
+/// The line of one call. Dropping it writes it, because a call whose caller leaves is dropped in
+/// the middle, and can have changed something by then.
+pub(super) struct CallLine {
+    site: Option<Arc<str>>,
+    peer: SocketAddr,
+    access: Access,
+    client_id: Option<String>,
+    api: &'static str,
+    command: &'static str,
+    step: Option<Step>,
+    change: RequestedChange,
+    outcome: CallOutcome,
+}
+
+impl CommandLog {
+    pub(super) const fn new(site: Option<Arc<str>>, peer: SocketAddr) -> Self {
+        Self {
+            site,
+            peer,
+            last_attempt: Mutex::new(None),
+        }
+    }
+
+    pub(super) fn begin(
+        &self,
+        access: &Access,
+        client_id: Option<&str>,
+        api: &'static str,
+        change: RequestedChange,
+    ) -> CallLine {
+        if let Some(mut attempt) = self.replace_last_attempt(None)
+            && attempt.api == api
+        {
+            attempt.step.get_or_insert(Step::Retried);
+        }
+
+        let typed = client_id.and_then(typed_name);
+        let is_peer = access.roles().is_some_and(Roles::may_write_states);
+        let step = if is_peer && client_id == Some(PEER_CLIENT_ID) {
+            Some(Step::Forwarded)
+        } else if typed.is_some() && change.dry_run {
+            Some(Step::Preview)
+        } else if typed.is_some() && change.act == OperatorAct::AbandonSource {
+            Some(Step::AbandonSource)
+        } else {
+            None
+        };
+
+        // Filters know the client id without the name.
+        let client_id = typed.map_or(client_id, |_| Some(COMMAND_CLIENT_ID));
+        CallLine {
+            site: self.site.clone(),
+            peer: self.peer,
+            access: access.clone(),
+            client_id: client_id.map(|id| shortened(id, NAME_CHARS)),
+            api,
+            command: change.act.command(typed),
+            step,
+            change,
+            outcome: CallOutcome::unanswered(),
+        }
+    }
+
+    pub(super) fn end(&self, mut line: CallLine, outcome: CallOutcome) {
+        let is_retriable = outcome.code.is_some_and(ErrorCode::is_of_coordinator);
+        line.outcome = outcome;
+
+        // Another program can keep its connection for long, so its lines do not wait.
+        if is_retriable && line.client_id.as_deref() == Some(COMMAND_CLIENT_ID) {
+            self.replace_last_attempt(Some(line));
+        }
+    }
+
+    /// The process has seen nothing of this command, so its line has another message.
+    pub(super) fn report(&self, access: &Access, report: &ReportCommandRequest) {
+        info!(
+            command = shortened(&report.command, NAME_CHARS),
+            site = self.site.as_deref(),
+            user = access.name(),
+            peer = %self.peer,
+            result = shortened(&report.result, NAME_CHARS),
+            mirror = text_field(report.mirror_name.as_deref()),
+            detail = text_field(report.detail.as_deref()),
+            "command reported by its caller"
+        );
+    }
+
+    fn replace_last_attempt(&self, line: Option<CallLine>) -> Option<CallLine> {
+        let last_attempt = self.last_attempt.lock();
+        let mut last_attempt = last_attempt.unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut last_attempt, line)
+    }
+}
+
+impl Drop for CallLine {
+    fn drop(&mut self) {
+        let outcome = &self.outcome;
+        let result = if self.change.dry_run {
+            outcome.result.of_dry_run()
+        } else {
+            outcome.result.to_string()
+        };
+        let message = match outcome.code {
+            Some(_) => "operator call answered",
+            None => "operator call interrupted",
+        };
+
+        info!(
+            command = self.step.is_none().then_some(self.command),
+            step = self.step.map(Step::name),
+            site = self.site.as_deref(),
+            user = self.access.name(),
+            peer = %self.peer,
+            result,
+            mirror = shortened(&self.change.mirror, TEXT_CHARS),
+            switch = outcome.switch_id,
+            topics = text_field(outcome.topics.as_deref()),
+            refused_topics = text_field(outcome.refused_topics.as_deref()),
+            detail = text_field(outcome.detail.as_deref()),
+            client_id = self.client_id,
+            api = self.api,
+            error = outcome.code.map(error_label),
+            "{message}"
+        );
+    }
+}
+
+fn text_field(text: Option<&str>) -> Option<String> {
+    text.map(|text| shortened(text, TEXT_CHARS))
+}
+
+fn shortened(text: &str, most_chars: usize) -> String {
+    let mut kept: String = text.chars().take(most_chars).collect();
+    if kept.len() < text.len() {
+        kept.push_str("...");
+    }
+    kept
+}

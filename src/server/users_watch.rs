@@ -1,0 +1,49 @@
+//! Reads the users file regularly, and logs whose entries have changed. Must not log a credential.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_security::{Users, Watched};
+
+use super::call_outcome::listed;
+
+/// How often the users file is read: a removed user loses access this soon.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped.
+pub(super) async fn watch_users(file: Arc<Watched<Users>>, site: Option<Arc<str>>) {
+    let mut known = file.last().unwrap_or_default();
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+
+        // The file logs its own errors.
+        if let Ok(current) = file.current().await
+            && current != known
+        {
+            log_changes(&known, &current, site.as_deref());
+            known = current;
+        }
+    }
+}
+
+/// `truemirror user` only prints an entry, which takes effect here. The line has no caller, because
+/// the process cannot know who has written the file.
+fn log_changes(old: &Users, new: &Users, site: Option<&str>) {
+    let added = new.names().filter(|name| old.get(name).is_none());
+    let (changed, removed): (Vec<_>, Vec<_>) = old
+        .names()
+        .filter(|name| old.get(name) != new.get(name))
+        .partition(|name| new.get(name).is_some());
+
+    info!(
+        command = "user",
+        site,
+        result = "done",
+        added = listed(added),
+        changed = listed(changed.into_iter()),
+        removed = listed(removed.into_iter()),
+        "the users file has changed"
+    );
+}

@@ -1,0 +1,153 @@
+//! The facts that all changing calls have in common, so that the command line and the listener
+//! agree on which of them reports a command. Must not log.
+
+use std::sync::Arc;
+
+use super::changes::{
+    DeleteClusterMirrorRequest, MirrorTopicResult, PauseMirrorTopicsRequest,
+    RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest,
+    StopMirrorTopicsRequest,
+};
+use super::commands::ReportCommandRequest;
+use super::failovers::{
+    AbandonSourceRequest, BeginSwitchRequest, DescribeCopiesRequest, DescribeSignsRequest,
+    DescribeStopsRequest,
+};
+use super::readiness::DescribeReadinessRequest;
+use super::states::{ReadMirrorStatesRequest, WriteMirrorStatesRequest};
+use super::views::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
+use crate::schema::Request;
+use crate::switch_record::{SwitchOptionsFields, SwitchResult};
+
+/// The act that an operator requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OperatorAct {
+    Start,
+    Pause,
+    Resume,
+    Recover,
+    Delete,
+    Switch,
+    Failover,
+    /// The second call of `failover --abandon-source`.
+    AbandonSource,
+}
+
+impl OperatorAct {
+    /// The name of the command. A `typed` name counts only if it is a name of this act, so that a
+    /// caller cannot pass a failover off as a pause.
+    pub fn command(self, typed: Option<&str>) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Recover => "recover",
+            Self::Delete => "delete",
+            Self::Switch => "switch",
+            Self::Failover | Self::AbandonSource => match typed {
+                Some("stop") => "stop",
+                Some("promote") => "promote",
+                _ => "failover",
+            },
+        }
+    }
+}
+
+/// The request of a call that needs the role operator.
+#[derive(Clone, Debug)]
+pub struct RequestedChange {
+    pub act: OperatorAct,
+    pub mirror: Arc<str>,
+    pub dry_run: bool,
+}
+
+/// The part of a response that says more than its error code.
+#[derive(Clone, Copy, Debug)]
+pub enum ChangeResults<'r> {
+    None,
+    Topics(&'r [MirrorTopicResult]),
+    Switch(&'r SwitchResult),
+}
+
+/// The request of any call of the listener.
+pub trait MirrorRequest: Request {
+    /// `None` unless an operator changes something with this call.
+    fn change(&self) -> Option<RequestedChange> {
+        None
+    }
+
+    fn results(_: &Self::Response) -> ChangeResults<'_> {
+        ChangeResults::None
+    }
+}
+
+impl MirrorRequest for DescribeClusterMirrorsRequest {}
+impl MirrorRequest for DescribeCopiesRequest {}
+impl MirrorRequest for DescribeReadinessRequest {}
+impl MirrorRequest for DescribeSignsRequest {}
+impl MirrorRequest for DescribeStopsRequest {}
+impl MirrorRequest for ListClusterMirrorsRequest {}
+impl MirrorRequest for ReadMirrorStatesRequest {}
+impl MirrorRequest for ReportCommandRequest {}
+impl MirrorRequest for WriteMirrorStatesRequest {}
+
+macro_rules! changing_calls {
+    ($($request:ident: $act:ident $(, $results:ident($field:ident))?;)+) => {$(
+        impl MirrorRequest for $request {
+            fn change(&self) -> Option<RequestedChange> {
+                Some(RequestedChange {
+                    act: OperatorAct::$act,
+                    mirror: Arc::clone(&self.mirror_name),
+                    dry_run: self.dry_run,
+                })
+            }
+
+            $(fn results(response: &Self::Response) -> ChangeResults<'_> {
+                ChangeResults::$results(&response.$field)
+            })?
+        }
+    )+};
+}
+
+changing_calls! {
+    StartMirrorTopicsRequest: Start, Topics(topics);
+    PauseMirrorTopicsRequest: Pause, Topics(topics);
+    ResumeMirrorTopicsRequest: Resume, Topics(topics);
+    RecoverMirrorTopicsRequest: Recover, Topics(topics);
+    BeginSwitchRequest: Switch, Switch(switch);
+    DeleteClusterMirrorRequest: Delete;
+}
+
+/// Older commands and other processes also send a switch with this call.
+impl MirrorRequest for StopMirrorTopicsRequest {
+    fn change(&self) -> Option<RequestedChange> {
+        let act = if self.switch == SwitchOptionsFields::default() {
+            OperatorAct::Failover
+        } else {
+            OperatorAct::Switch
+        };
+        Some(RequestedChange {
+            act,
+            mirror: Arc::clone(&self.mirror_name),
+            dry_run: self.dry_run,
+        })
+    }
+
+    fn results(response: &Self::Response) -> ChangeResults<'_> {
+        if response.switch == SwitchResult::default() {
+            ChangeResults::Topics(&response.topics)
+        } else {
+            ChangeResults::Switch(&response.switch)
+        }
+    }
+}
+
+impl MirrorRequest for AbandonSourceRequest {
+    fn change(&self) -> Option<RequestedChange> {
+        Some(RequestedChange {
+            act: OperatorAct::AbandonSource,
+            mirror: Arc::clone(&self.mirror_name),
+            dry_run: false,
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! The facts about an operator's command that only its caller has, for the log of a process: the
+//! typed name, and the result of a command that makes no changing call. Must not log.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
+
+/// The client id with which one process calls another.
+pub const PEER_CLIENT_ID: &str = "truemirror-peer";
+
+/// The client id of the command line.
+pub const COMMAND_CLIENT_ID: &str = "truemirror-cli";
+
+/// The client id of a command that was typed with this name. The released requests have no field
+/// for the name, and a call of its own would delay a failover.
+pub fn client_id_of_command(name: &str) -> String {
+    format!("{COMMAND_CLIENT_ID}/{name}")
+}
+
+/// The reverse of [`client_id_of_command`]. `None` for older commands and for other programs.
+pub fn typed_name(client_id: &str) -> Option<&str> {
+    client_id.strip_prefix(COMMAND_CLIENT_ID)?.strip_prefix('/')
+}
+
+/// The result of a command in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommandResult {
+    /// The change is recorded, and the partitions follow it.
+    Accepted,
+    /// A switch goes on in the coordinator of its mirror.
+    Begun,
+    AlreadyRunning,
+    Done,
+    NothingToDo,
+    PartlyRefused,
+    Refused,
+    NotAuthorized,
+    NotConfirmed,
+    Failed,
+    /// The command may have changed something.
+    Unknown,
+}
+
+impl fmt::Display for CommandResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Accepted => "accepted",
+            Self::Begun => "begun",
+            Self::AlreadyRunning => "already running",
+            Self::Done => "done",
+            Self::NothingToDo => "nothing to do",
+            Self::PartlyRefused => "partly refused",
+            Self::Refused => "refused",
+            Self::NotAuthorized => "not authorized",
+            Self::NotConfirmed => "not confirmed",
+            Self::Failed => "failed",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+impl CommandResult {
+    /// The result of a call that has this error as a whole.
+    pub fn of_error(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Self::NotAuthorized,
+            // These errors can come after a part of the change is recorded.
+            ErrorCode::REQUEST_TIMED_OUT | ErrorCode::BROKER_NOT_AVAILABLE => Self::Unknown,
+            _ if code.is_of_coordinator() => Self::Unknown,
+            _ => Self::Refused,
+        }
+    }
+
+    /// The words for a dry run, which must not read like a change.
+    pub fn of_dry_run(self) -> String {
+        match self {
+            Self::Accepted | Self::Begun | Self::Done => "dry run, nothing changed".to_owned(),
+            _ => format!("dry run, {self}"),
+        }
+    }
+}
+
+wire_api! {
+    "ReportCommand" key 10006, versions 0..=0, flexible from 0:
+    ReportCommandRequest => ReportCommandResponse
+}
+
+wire_struct! {
+    /// Asks a process to log a command that has ended without a changing call.
+    pub struct ReportCommandRequest {
+        /// The name, as it was typed.
+        command: Arc<str> [0..],
+        mirror_name: Option<Arc<str>> [0..],
+        /// The words of a [`CommandResult`].
+        result: Arc<str> [0..],
+        /// The cause of a bad result, or the extent of the change.
+        detail: Option<Arc<str>> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct ReportCommandResponse {
+        throttle_time_ms: i32 [0..],
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+    }
+}

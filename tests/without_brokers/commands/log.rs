@@ -1,0 +1,206 @@
+//! The lines of commands in the log of a process whose clusters do not answer.
+
+use std::fs;
+
+use tokio_util::task::TaskTracker;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer;
+use truemirror_wire::mirror_rpc::{ReportCommandRequest, StopMirrorTopicsRequest};
+use truemirror_wire::sasl::{Iterations, SALT_BYTES, ScramCredential, ScramHash};
+
+use crate::support::HANG;
+use crate::support::daemon::{Daemon, config};
+use crate::support::operate::{offline, operate};
+use crate::support::process::free_port;
+
+/// A process at the site `us`. It never loads its states, so each change gets a retriable error.
+fn start(extra: &str) -> Daemon {
+    let [source, destination, listener] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let file = config(&source, &destination, &["orders"], extra)
+        .replace("[destination]", "[destination]\nname = \"us\"")
+        .replacen("127.0.0.1:0", &listener, 1);
+    Daemon::start(&file)
+}
+
+async fn run(daemon: &mut Daemon, line: &str) {
+    let line = format!("{line} --mirror test --topics orders --timeout 2s");
+    operate(daemon, &Vec::from_iter(line.split(' '))).await;
+}
+
+async fn connect(daemon: &mut Daemon, client_id: &str) -> Connection {
+    let address = daemon
+        .addr_of("listener ready")
+        .await
+        .to_string()
+        .parse()
+        .unwrap();
+    let tasks = TaskTracker::new();
+    peer::connect(
+        &address,
+        &Secured::default(),
+        client_id.into(),
+        HANG,
+        &tasks,
+    )
+    .await
+    .unwrap()
+}
+
+fn commands(daemon: &Daemon) -> Vec<String> {
+    daemon.log_lines_with(&["command=\""])
+}
+
+#[tokio::test]
+async fn a_command_has_one_line_with_its_typed_name_however_often_it_retries() {
+    let mut daemon = start("");
+    daemon.wait_logged(&["started", "site=\"us\""]).await;
+
+    for (line, name) in [
+        ("failover --yes", "failover"),
+        ("stop --yes", "stop"),
+        ("--site stop promote --yes", "promote"),
+        ("pause", "pause"),
+    ] {
+        run(&mut daemon, line).await;
+        let head = format!(
+            "truemirror::server::dispatch: operator call answered command=\"{name}\" site=\"us\" \
+             user=\"anybody\" peer=127.0.0.1:"
+        );
+        daemon
+            .wait_logged(&[
+                &head,
+                "result=\"unknown\"",
+                "client_id=\"truemirror-cli\" api=",
+            ])
+            .await;
+    }
+
+    daemon.wait_logged(&["step=\"retried\""]).await;
+    assert_eq!(commands(&daemon).len(), 4, "{:#?}", daemon.log());
+}
+
+#[tokio::test]
+async fn a_refused_user_and_a_change_of_the_users_file_are_logged() {
+    let credential = ScramCredential::derive(
+        ScramHash::Sha512,
+        "secret",
+        [7; SALT_BYTES],
+        Iterations::DEFAULT,
+    )
+    .unwrap();
+    let entry = |name| format!("[{name}]\nroles = [\"observer\"]\ncredential = \"{credential}\"\n");
+    let folder = tempfile::tempdir().unwrap();
+    let [users, password, login] =
+        ["users", "password", "login"].map(|name| folder.path().join(name));
+    let security = format!(
+        "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"SCRAM-SHA-512\"\nusername = \"otto\"\n\
+         password_file = {password:?}"
+    );
+    fs::write(&users, entry("otto")).unwrap();
+    fs::write(&password, "secret").unwrap();
+    fs::write(&login, &security).unwrap();
+    let mut daemon = start(&format!(
+        "[listener.sasl]\nusers_file = {users:?}\n[peers.security]\n{security}"
+    ));
+
+    for (line, result) in [
+        ("pause", "result=\"not authorized\""),
+        ("pause --dry-run", "result=\"dry run, not authorized\""),
+    ] {
+        run(
+            &mut daemon,
+            &format!("{line} --command-config {}", login.display()),
+        )
+        .await;
+        daemon
+            .wait_logged(&["command=\"pause\"", "user=\"otto\"", result])
+            .await;
+    }
+    assert_eq!(commands(&daemon).len(), 2, "{:#?}", daemon.log());
+
+    fs::write(&users, entry("olga")).unwrap();
+    daemon
+        .wait_logged(&["command=\"user\"", "added=\"olga\" removed=\"otto\""])
+        .await;
+}
+
+#[tokio::test]
+async fn no_line_of_another_program_is_left_out_in_a_burst() {
+    let mut daemon = start("");
+    let connection = connect(&mut daemon, "adminclient-1").await;
+
+    for number in 1..=50 {
+        let request = StopMirrorTopicsRequest {
+            mirror_name: format!("m{number}").into(),
+            ..StopMirrorTopicsRequest::default()
+        };
+        connection.call(&request, HANG).await.unwrap();
+    }
+
+    daemon
+        .wait_logged(&["command=\"failover\"", "mirror=\"m50\""])
+        .await;
+    assert_eq!(commands(&daemon).len(), 50);
+}
+
+#[tokio::test]
+async fn the_texts_of_a_caller_stay_short_and_in_their_fields() {
+    let text = format!("x\"\n\u{1b}[2K command=\"second\" {}", "ü".repeat(5_000));
+    let mut daemon = start("");
+
+    for client_id in [&text, "truemirror-cli/pause"] {
+        let request = StopMirrorTopicsRequest {
+            mirror_name: text.as_str().into(),
+            ..StopMirrorTopicsRequest::default()
+        };
+        let connection = connect(&mut daemon, client_id).await;
+        connection.call(&request, HANG).await.unwrap();
+        connection.close();
+    }
+    daemon
+        .wait_logged(&["command=\"failover\"", "truemirror-cli"])
+        .await;
+
+    let report = ReportCommandRequest {
+        command: text.as_str().into(),
+        mirror_name: Some(text.as_str().into()),
+        result: text.as_str().into(),
+        detail: Some(text.as_str().into()),
+    };
+    let connection = connect(&mut daemon, "other").await;
+    connection.call(&report, HANG).await.unwrap();
+    daemon
+        .wait_logged(&["command reported by its caller"])
+        .await;
+
+    let lines = daemon.log_lines_with(&["ü"]);
+    assert_eq!(lines.len(), 3, "{lines:#?}");
+    for line in lines {
+        assert_eq!(line.matches("command=\"").count(), 1, "{line}");
+        assert!(
+            line.contains(" INFO ") && !line.contains('\u{1b}'),
+            "{line}"
+        );
+        assert!(line.chars().count() < 1_000, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_logs_itself_only_if_no_process_answers() {
+    let mut daemon = start("");
+    daemon.wait_logged(&["listener ready"]).await;
+    let file = daemon.config_file();
+    let head = "command=\"replay\" site=\"us\"";
+
+    let (with_process, printed) = offline("replay", &file, &["--all"]).await;
+    daemon
+        .wait_logged(&[head, "result=\"not confirmed\""])
+        .await;
+    assert!(!printed.contains(head), "{printed}");
+
+    daemon.kill();
+    let (without_process, printed) = offline("replay", &file, &["--all"]).await;
+    assert!(printed.contains(head), "{printed}");
+    assert_eq!(without_process, with_process);
+}
