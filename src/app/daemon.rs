@@ -231,7 +231,7 @@ impl<'a> Startup<'a> {
         Ok((handle, cluster))
     }
 
-    /// Starts the watch over the state topic, the probes, the verdicts and the log of roles. Returns
+    /// Starts the watch over the state topic, the probes, the verdicts and the role log. Returns
     /// why the state topic takes no writes.
     fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
         let destination = &self.config.destination;

@@ -81,7 +81,8 @@ pub(super) struct SwitchRun<'s> {
     /// The records and commits that applications can miss. These become warnings if the switch
     /// reaches its stop. `None` until this process has looked for them.
     losses: Option<Vec<String>>,
-    /// The warnings about share groups and the write fence, as of the last copy of the commits.
+    /// The warnings about share groups, the write fence and the sync jobs. Each copy of the commits
+    /// replaces them, because a cause can pass while the switch waits.
     last_warnings: Vec<String>,
 }
 
@@ -149,7 +150,12 @@ impl<'s> SwitchRun<'s> {
 
     /// Runs the steps before the stop, until the stop or the giving up is recorded.
     async fn run_until_decided(&mut self) -> Result<(), Interrupted> {
-        let mut progress = Progress::new(self.switch.step, &self.switch.options, self.clock.now());
+        let mut progress = Progress::new(
+            self.switch.step,
+            &self.switch.options,
+            self.switcher.source_name(),
+            self.clock.now(),
+        );
         let mut task = Task::Read;
         let mut last_task_began = Instant::now();
 
@@ -220,10 +226,9 @@ impl<'s> SwitchRun<'s> {
         let topics = &self.switch.topics;
 
         // A switch that resumes behind its check has not looked for them in this process.
-        let losses = match &mut self.losses {
-            Some(losses) => losses,
-            unknown @ None => unknown.insert(Box::pin(switcher.losses(topics)).await),
-        };
+        if self.losses.is_none() {
+            self.losses = Some(Box::pin(switcher.losses(topics)).await);
+        }
 
         let is_fenced = self.switch.options.fence;
         let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
@@ -240,7 +245,7 @@ impl<'s> SwitchRun<'s> {
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
 
-        let jobs = check_failures(failed_jobs, losses);
+        let jobs = check_failures(failed_jobs, &mut self.last_warnings);
         match jobs.and(transactions).and(commits) {
             Ok(()) => Event::Committed,
             Err(event) => event,
@@ -352,7 +357,11 @@ impl<'s> SwitchRun<'s> {
         self.record(SwitchStep::Done, None).await?;
         let mirror = &self.switcher.context().mirror;
         let took = self.switch.time();
-        info!(%mirror, ?took, "switch done: the destination is writable");
+        let site = self.switcher.context().destination.name();
+        info!(
+            ended_command = "switch", site, result = "done", %mirror, switch = self.switch.id,
+            ?took, "switch done: {site} is writable"
+        );
         Ok(())
     }
 
@@ -365,7 +374,7 @@ impl<'s> SwitchRun<'s> {
             switch.id == self.switch.id && switch.step == SwitchStep::Writable
         });
         if !has_read_stop {
-            return Writability::NotYet("this process has not read the stop yet".to_owned());
+            return Writability::NotYet("this process has not read the new states yet".to_owned());
         }
 
         // A deleted topic has no record, and nothing to wait for.
@@ -390,15 +399,16 @@ impl<'s> SwitchRun<'s> {
     }
 
     async fn warn_of_late_records(&mut self) {
+        let source = self.switcher.source_name();
         let reading = late_records_warning(self.switcher.context(), &self.switch);
         let outcome = timeout(LAST_READING_TIMEOUT, reading).await;
-        let outcome = outcome.unwrap_or_else(|_| Err("the source does not respond".to_owned()));
+        let outcome = outcome.unwrap_or_else(|_| Err(format!("{source} does not answer")));
 
         match outcome {
             Ok(None) => {}
             Ok(Some(warning)) => self.add_warning(warning),
             Err(reason) => self.add_warning(format!(
-                "the copy was complete at the stop, but later writes to the source are unknown: \
+                "the copy was complete at the switch, but later writes to {source} are unknown: \
                  {reason}"
             )),
         }
@@ -412,7 +422,11 @@ impl<'s> SwitchRun<'s> {
 
         self.record(SwitchStep::GivenUp, reason.as_deref()).await?;
         let mirror = &self.switcher.context().mirror;
-        warn!(%mirror, reason = reason.as_deref(), "the switch was given up; mirroring goes on");
+        let site = self.switcher.context().destination.name();
+        warn!(
+            ended_command = "switch", site, result = "given up", %mirror, switch = self.switch.id,
+            reason = reason.as_deref(), "the switch was given up; mirroring goes on"
+        );
         Ok(())
     }
 
@@ -421,6 +435,7 @@ impl<'s> SwitchRun<'s> {
     async fn lift_fence(&mut self) {
         let switcher = self.switcher;
         let context = switcher.context();
+        let source = switcher.source_name();
 
         let mut mirrored = self.switch.topics.clone();
         mirrored.retain(|topic| {
@@ -428,7 +443,9 @@ impl<'s> SwitchRun<'s> {
             record.is_none_or(|record| record.desired != DesiredState::Stopped)
         });
         if mirrored.len() < self.switch.topics.len() {
-            self.add_warning("a write fence of the stopped topics stays at the source".to_owned());
+            self.add_warning(format!(
+                "the write fence stays at {source} for the topics that have failed over"
+            ));
         }
 
         let lifted = timeout(LIFT_TIMEOUT, switcher.fence.lift(&mirrored)).await;
@@ -436,13 +453,13 @@ impl<'s> SwitchRun<'s> {
             Ok(Ok(())) => return,
             Ok(Err(error)) => chain(&error).to_string(),
             Err(_) => format!(
-                "the source does not respond. truemirror describe --mirror {} prints the command \
-                 that removes the fence",
+                "{source} does not answer. To get the command that removes the fence, run: \
+                 truemirror describe --mirror {}",
                 context.mirror
             ),
         };
         self.add_warning(format!(
-            "the source may still deny writes; truemirror retries to lift the write fence: \
+            "{source} may still deny writes; truemirror retries to lift the write fence: \
              {failure}"
         ));
     }
