@@ -2,6 +2,7 @@
 //! `check` reports the obstacles, and `plan` lists the changes. Must not change a cluster.
 
 pub mod check;
+mod clauses;
 pub mod mirrors;
 pub mod plan;
 pub mod survey;

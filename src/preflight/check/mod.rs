@@ -322,9 +322,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
             Action::Recreate => report.warn(
                 what,
                 mirror,
-                found(format!(
-                    "{text}; run will delete the topic and copy it again"
-                )),
+                found(text),
                 "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the \
                  topic",
             ),

@@ -3,6 +3,7 @@
 use super::grants::Script;
 use super::report::{Row, Verdict, some};
 use super::table::{Findings, summary};
+use crate::clauses;
 
 const ABOUT_SHORTCUTS: &str = "Leave out \"| sh -e\" to read the grants first. Strimzi removes \
                                such ACLs: use check --grants --strimzi there.";
@@ -59,7 +60,8 @@ struct Entry<'r> {
 impl<'r> Entry<'r> {
     /// The first row in full, and the subject or else the finding of each other row.
     fn of_cause(first: &'r Row, others: &[&Row]) -> Self {
-        let mut lines = vec![first.found.clone()];
+        let found = clauses::lines(&first.found).into_iter();
+        let mut lines: Vec<String> = found.map(str::to_owned).collect();
 
         let subjects: Vec<&str> = others
             .iter()

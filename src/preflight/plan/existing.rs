@@ -252,6 +252,14 @@ fn removal_rows(
         ),
     };
 
+    // After a failover, a pair is expected to have such records. Their number explains the repair
+    // better than the content of the first one.
+    let reason = if count > 0 && pair.config.other_site.is_some() {
+        format!("it differs from the topic at {source}")
+    } else {
+        reason.clone()
+    };
+
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles
             .iter()

@@ -8,9 +8,10 @@ use truemirror_domain::side::BySide;
 use truemirror_terminal::output::{abridged, grouped};
 
 use super::rows::{ALL, Action, Plan, Row};
+use crate::clauses;
 
-/// A longer list of names, and a longer remark, get several lines.
-const WIDTH: usize = 100;
+/// A longer list of names gets a line for each.
+const LONGEST_LIST: usize = 50;
 
 const SHOWN_NAMES: usize = 5;
 
@@ -91,7 +92,7 @@ fn entry(row: &Row, others: &[&Row]) -> String {
 
     let mut names = abridged(&subjects, SHOWN_NAMES);
     let mut below = Vec::new();
-    if subjects.len() > 1 && names.len() > WIDTH / 2 {
+    if subjects.len() > 1 && names.len() > LONGEST_LIST {
         names.clear();
         below.extend(subjects.iter().take(SHOWN_NAMES).map(ToString::to_string));
         let more = subjects.len().saturating_sub(SHOWN_NAMES);
@@ -102,7 +103,7 @@ fn entry(row: &Row, others: &[&Row]) -> String {
         let change = "hold values that an exact copy needs, until a switch or failover";
         (vec!["configs", &names], change.to_owned())
     } else {
-        below.extend(remark_lines(&row.remark).into_iter().map(str::to_owned));
+        below.extend(clauses::lines(&row.remark).into_iter().map(str::to_owned));
         let kind = if row.is_about_cluster() {
             "cluster"
         } else {
@@ -125,33 +126,6 @@ fn change(row: &Row) -> String {
         (None, Some(to)) => format!("{action} ({to})"),
         (None, None) => action.to_string(),
     }
-}
-
-/// A long remark gets a line for each of its clauses.
-fn remark_lines(remark: &str) -> Vec<&str> {
-    if remark.len() <= WIDTH {
-        return remark.lines().collect();
-    }
-
-    let mut lines = Vec::new();
-    let mut rest = remark;
-    while let Some((clause, behind)) = first_clause(rest) {
-        lines.extend(clause.lines());
-        rest = behind;
-    }
-    lines.extend(rest.lines());
-    lines
-}
-
-/// Splits at the first semicolon outside of brackets. Nothing behind the first flag of a command
-/// is split, because a quoted name can have a semicolon.
-fn first_clause(text: &str) -> Option<(&str, &str)> {
-    let prose = text.split(" --").next()?;
-    prose.match_indices("; ").find_map(|(place, separator)| {
-        let (clause, behind) = text.split_at_checked(place)?;
-        let is_in_brackets = clause.rfind('(') > clause.rfind(')');
-        (!is_in_brackets).then_some((clause, behind.strip_prefix(separator)?))
-    })
 }
 
 impl Row {

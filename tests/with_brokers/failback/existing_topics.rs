@@ -99,7 +99,7 @@ async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
         (
             "recreate",
             "recreate",
-            "run will delete the topic and copy it again",
+            "run deletes the topic with all its partitions",
         ),
         ("fail", "refused", "do not delete the destination topic"),
     ] {
