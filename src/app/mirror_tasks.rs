@@ -168,6 +168,7 @@ impl MirrorBuilder<'_> {
             connection,
             &process.metrics,
         )
+        .with_label(mirror.source.name.as_deref(), &mirror.source.security)
         .with_prefix(&mirror.topics.filter.prefix);
         let servers = &mirror.source.bootstrap_servers;
         let source = new_cluster(config, name, Side::Source, servers, &to_source)?;
