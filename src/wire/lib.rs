@@ -18,6 +18,7 @@ mod group_record;
 pub mod history_record;
 mod inflater;
 pub mod join;
+pub mod member_page;
 pub mod mirror_rpc;
 mod note_record;
 pub mod paths;

@@ -12,7 +12,7 @@ use crate::bounded::{DecodeError, EncodeError, Reader, Writer};
 use crate::consumer_protocol;
 use crate::schema::{Field, Layout, Message, wire_struct};
 
-const LAYOUT: Layout = Layout {
+pub(crate) const LAYOUT: Layout = Layout {
     version: 0,
     flexible: true,
 };
@@ -61,7 +61,7 @@ pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeEr
 
 /// The reports behind an `M`; none if an older version has written it.
 pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
-    let members = take_members::<M>(bytes.unwrap_or_default());
+    let members = take_members::<M>(&mut Reader::new(bytes.unwrap_or_default()));
 
     let mut reports = Reports::new();
     for MemberPaths { member, entries } in members.unwrap_or_default() {
@@ -73,11 +73,10 @@ pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
     reports
 }
 
-fn take_members<M: Message>(bytes: Bytes) -> Result<Vec<MemberPaths>, DecodeError> {
-    let mut r = Reader::new(bytes);
+pub(crate) fn take_members<M: Message>(r: &mut Reader) -> Result<Vec<MemberPaths>, DecodeError> {
     let _version = r.i16()?;
-    let _released_data = M::decode(LAYOUT, &mut r)?;
-    Vec::decode(LAYOUT, &mut r)
+    let _released_data = M::decode(LAYOUT, r)?;
+    Vec::decode(LAYOUT, r)
 }
 
 fn entries_of(paths: &Paths) -> Vec<PathEntry> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{FutureExt, select_ok};
 use truemirror_domain::assign::offers::Offer;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
+use truemirror_wire::member_page::{self, MemberPage};
 use truemirror_wire::paths;
 
 use super::Identity;
@@ -18,6 +19,7 @@ pub struct DescribedMember {
     /// The address from which it connects to the broker.
     pub host: String,
     pub offer: Option<Offer>,
+    pub page: Option<MemberPage>,
 }
 
 /// `None` if no broker describes the group, or if its members are joining.
@@ -45,6 +47,7 @@ pub async fn describe_members(cluster: &Cluster, group: &Arc<str>) -> Option<Vec
         let bytes = subscription.user_data?;
         let data: MemberData = decode(bytes.clone()).ok()?;
         Some(DescribedMember {
+            page: member_page::decode(bytes.clone()),
             offer: offer_of(&data, &paths::decode::<MemberData>(Some(bytes))),
             identity: Identity::from_data(data),
             host: member.client_host.trim_start_matches('/').to_owned(),

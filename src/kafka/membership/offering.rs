@@ -9,6 +9,7 @@ use truemirror_domain::assign::offers::{Offer, OfferedTopic, Offers};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
+use truemirror_wire::member_page::{self, MemberPage};
 use truemirror_wire::paths::{self, Reports};
 
 use super::GroupMember;
@@ -22,6 +23,8 @@ pub(super) struct Offering {
     needs_leaders: bool,
     /// The offer in our last JoinGroup.
     sent: Option<Offer>,
+    /// The status page of this member.
+    page: Option<MemberPage>,
 }
 
 /// The offer of a member; `None` if its version sends none.
@@ -76,6 +79,12 @@ fn write_offer(offer: &Offer, data: &mut MemberData) {
 }
 
 impl GroupMember {
+    /// Tells the group where the status page is, so that the other site of a pair can link to it.
+    #[doc(hidden)]
+    pub fn set_page(&mut self, page: MemberPage) {
+        self.offering.page = Some(page);
+    }
+
     fn offer_to_send(&self) -> Option<Offer> {
         let id = &self.options.identity.sidecar_id;
         let known = &self.offering;
@@ -109,7 +118,12 @@ impl GroupMember {
                 reports.insert(Arc::clone(&data.sidecar_id), paths.clone());
             }
         }
-        paths::encode(&data, &reports)
+
+        let user_data = paths::encode(&data, &reports)?;
+        match &self.offering.page {
+            Some(page) => member_page::append(user_data, page),
+            None => Ok(user_data),
+        }
     }
 
     /// True if the leader of the group needs another offer than the last one.
