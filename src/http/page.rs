@@ -23,6 +23,8 @@ const SCRIPT: &str = concat!(
     include_str!("page/samples.js"),
     include_str!("page/dom.js"),
     include_str!("page/charts.js"),
+    include_str!("page/verdicts.js"),
+    include_str!("page/news.js"),
     include_str!("page/clusters.js"),
     include_str!("page/map.js"),
     include_str!("page/sections.js"),

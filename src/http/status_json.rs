@@ -140,6 +140,9 @@ pub(super) struct ReasonJson {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason_code: Option<String>,
+    /// A repair runs, and needs no operator.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    under_repair: bool,
 }
 
 impl ReasonJson {
@@ -150,6 +153,7 @@ impl ReasonJson {
         Self {
             reason: reason.map(Reason::message),
             reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
+            under_repair: reason.is_some_and(Reason::is_repaired_unaided),
         }
     }
 }

@@ -8,8 +8,16 @@ use regex::Regex;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+/// The flag for a narrow window.
+pub const PHONE: &str = "--window-size=500,900";
+
 /// The document that Chromium makes of a page, after some seconds of the page's own time.
 pub async fn document(url: &str) -> String {
+    document_with(url, &[]).await
+}
+
+/// The same with further flags of Chromium.
+pub async fn document_with(url: &str, flags: &[&str]) -> String {
     let profile = tempfile::tempdir().unwrap();
     let mut chromium = Command::new("chromium");
     chromium.args([
@@ -23,6 +31,7 @@ pub async fn document(url: &str) -> String {
         "--virtual-time-budget=5000",
         "--dump-dom",
     ]);
+    chromium.args(flags);
     // Chromium does not start as root with its sandbox.
     if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
         chromium.arg("--no-sandbox");

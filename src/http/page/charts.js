@@ -8,7 +8,7 @@ function roundUp(number) {
   return [1, 2, 5, 10].map((factor) => factor * unit).find((limit) => limit >= number);
 }
 
-const clock = (time, second) => new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23" });
+const clock = (time, second) => `${new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23", timeZone: "UTC" })}Z`;
 
 const FIGURES = {
   lag: {

@@ -1,93 +1,111 @@
-// Draws the clusters of each mirror or pair, and finds the worst news, from the verdicts on readiness. Must not ask for data.
+// Draws the clusters of each mirror or pair, with the lag, the age of the commits and the way to the other site. Must not ask for data.
 
-/* exported findingsOf, lossInWords, pictures, withRates, worstNews */
-/* global count, element, groupsOf, isKnown, listInWords, plural */
+/* exported otherPages, pictures */
+/* global count, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
 
-/** True if a switch would use this mirror. @param {Verdict} verdict */
-const leads = ({ source, destination, is_local }) => source.active_topics > 0 || (destination.active_topics === 0 && is_local);
-
-/** Gives each verdict the offsets a second since `before`. @param {Verdict[]} verdicts @param {Verdict[]} before @param {number} time */
-function withRates(verdicts, before, time) {
-  return verdicts.map((one) => {
-    const old = before.find(({ mirror, source }) => mirror === one.mirror && source.active_topics === one.source.active_topics);
-    if (!isKnown(old?.copied) || !isKnown(one.copied) || one.copied < old.copied || time <= old.time) return { ...one, time, rate: null };
-    return { ...one, time, rate: Math.round(((one.copied - old.copied) * 1000) / (time - old.time)) };
-  });
-}
-
-/** @param {Cluster} cluster @param {boolean} isActive @param {boolean} isCopiedTo */
-function clusterBox(cluster, isActive, isCopiedTo) {
+/** @param {Cluster} cluster @param {Verdict[]} both @param {boolean} hasConflict */
+function clusterBox(cluster, both, hasConflict) {
+  const is = (/** @type {"source" | "destination"} */ side) => both.some((one) => leads(one) && one[side].name === cluster.name);
+  const isActive = cluster.active_topics > 0 || is("source");
   const isDead = cluster.answers === false;
-  const role = isActive ? `active, ${plural(cluster.active_topics, "topic")}` : isCopiedTo ? "standby" : "not in use";
-  const kind = ["cluster", isActive && "active", isDead && "dead"].filter(Boolean).join(" ");
-  return element("div", { class: kind }, element("b", {}, cluster.name), element("span", {}, role), isDead ? element("span", {}, cluster.is_hindered ? "alive, but not usable" : "does not answer") : null);
-}
+  const noRole = both[0].pair ? "role unknown" : "not in use";
+  const role = isActive ? `active, ${plural(cluster.active_topics, "topic")}` : is("destination") ? "standby" : noRole;
 
-/** @param {Verdict} verdict @param {Cluster} left */
-function arrow({ source, destination, processes, rate, lag }, left) {
-  const isBroken = source.answers === false || destination.answers === false || processes?.length === 0;
   return element(
     "div",
-    { class: `flow${source.name === left.name ? "" : " back"}${isBroken ? " broken" : ""}` },
-    element("span", {}, isBroken ? "no copy" : isKnown(rate) ? `${count(rate)} records/s` : "copying"),
+    { class: ["cluster", isActive && "active", (isDead || hasConflict) && "bad"].filter(Boolean).join(" ") },
+    element("b", {}, cluster.name),
+    element("span", {}, role),
+    isDead ? element("span", {}, cluster.is_hindered ? "alive, but not usable" : "does not answer") : null,
+    nameOf(cluster) ? element("small", {}, listInWords(cluster.bootstrap_servers ?? [], 1)) : null,
+  );
+}
+
+/** @param {Verdict} verdict @param {Cluster} left @param {Partition[]} partitions */
+function arrow(verdict, left, partitions) {
+  const { source, destination, rate, lag } = verdict;
+  const { tone, word } = flowOf(verdict, partitions);
+  return element(
+    "div",
+    { class: `flow ${tone}${source.name === left.name ? "" : " back"}` },
+    element("b", {}, word),
     element("i", { role: "img", "aria-label": `from ${source.name} to ${destination.name}` }),
-    element("span", {}, `lag ${count(lag)}`),
+    element("span", {}, `lag ${isKnown(lag) ? plural(lag, "record") : "unknown"}`),
+    isKnown(rate) && !isInterrupted(verdict) ? element("span", {}, `${count(rate)} records/s`) : null,
   );
 }
 
-/** The clusters of a pair stand in the order of their names, so both sites show the same picture. @param {Verdict[]} verdicts */
-function pictures(verdicts) {
-  return groupsOf(verdicts, ({ mirror, pair }) => [mirror, pair].sort()).map((both) => {
-    both.sort((a, b) => (a.source.name < b.source.name ? -1 : 1));
-    const [{ source: left, destination: right }, copying] = [both[0], both.filter(leads)];
-    /** @param {"source" | "destination"} side @param {Cluster} cluster */
-    const has = (side, { name }) => copying.some((one) => one[side].name === name);
-    const box = (/** @type {Cluster} */ cluster) => clusterBox(cluster, cluster.active_topics > 0 || has("source", cluster), has("destination", cluster));
-    const hasConflict = both.some(({ findings }) => findings.some(({ code }) => code === "conflict"));
-    const flows = hasConflict ? "conflict" : copying.length ? copying.map((one) => arrow(one, left)) : "stopped";
-    return element("div", { class: "clusters" }, box(left), element("div", { class: "flows" }, flows), box(right));
+/** @param {Verdict} verdict */
+function commitAgeInWords(verdict) {
+  const age = verdict.commit_age_seconds;
+  const standby = nameOf(verdict.destination) ?? "the destination";
+  const commits = `The commits of groups at ${standby}`;
+
+  if (isKnown(age) && age > 0) return `${commits} are up to ${duration(age)} old. A failover repeats this work.`;
+  // An age of 0 is the result of the last round, which says nothing about the time since an outage.
+  if (isKnown(age) && !isInterrupted(verdict)) return `${commits} are up to date.`;
+  if (!verdict.is_local && verdict.processes && !isInterrupted(verdict)) {
+    return `This site does not know the age of the commits at ${standby}. truemirror at ${standby} measures it: see its page.`;
+  }
+  return `${commits} have an unknown age.`;
+}
+
+/** Any member of the Kafka group can name a page, so only a web address counts. @param {Process} process */
+function pageOf({ page }) {
+  try {
+    const url = new URL(page ?? "");
+    return ["http:", "https:"].includes(url.protocol) && url.port !== "0" ? url : null;
+  } catch {
+    return null;
+  }
+}
+
+/** @param {URL | Location} url */
+const isLoopback = ({ hostname }) => /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(hostname);
+
+/** A link to the page of the other site, or else its host. @param {Verdict} local @param {Verdict} other */
+function otherPage(local, other) {
+  const site = other.destination.name;
+  if (!other.processes) return `The host of truemirror at ${site} is unknown now.`;
+  if (!other.processes.length) return `truemirror at ${site} does not run, so it has no page.`;
+
+  // A loopback address leads to the other site only if both sites share a host, and the browser has reached this page by loopback.
+  const sharesHost = (/** @type {Process} */ { host_name }) => local.processes?.every((own) => own.host_name === host_name);
+  for (const process of other.processes) {
+    const url = pageOf(process);
+    if (!url || url.origin === location.origin) continue;
+    if (!isLoopback(url) || (sharesHost(process) && isLoopback(location))) {
+      return [`The page of truemirror at ${site} is `, element("a", { href: `${url.origin}/` }, url.origin)];
+    }
+  }
+
+  const [first] = other.processes;
+  const url = pageOf(first);
+  const page = url ? ` Its page opens only there, at ${url.origin}` : "";
+  return `truemirror at ${site} runs on the host ${first.host_name ?? first.host}.${page}`;
+}
+
+/** @param {Verdict[]} verdicts */
+const otherPages = (verdicts) =>
+  verdicts.flatMap((local) => {
+    const other = verdicts.find((one) => !one.is_local && one.mirror === local.pair);
+    return other ? element("p", {}, otherPage(local, other)) : [];
   });
+
+/** The clusters of a pair stand in the order of their names, so both sites show the same picture. @param {Verdict[]} both @param {Partition[]} partitions */
+function picture(both, partitions) {
+  const [{ source: left, destination: right }] = both.sort((a, b) => (a.source.name < b.source.name ? -1 : 1));
+  const hasConflict = both.some((one) => hasFinding(one, "conflict"));
+  const copying = hasConflict ? [] : both.filter(leads);
+
+  const box = (/** @type {Cluster} */ cluster) => clusterBox(cluster, both, hasConflict);
+  const noArrow = element("div", { class: `flow ${hasConflict ? "bad" : "unsure"}` }, element("b", {}, hasConflict ? "conflict" : "not copying"));
+  const flows = copying.length ? copying.map((one) => arrow(one, left, partitions)) : noArrow;
+  return [
+    element("div", { class: "clusters" }, box(left), element("div", { class: "flows" }, flows), box(right)),
+    ...copying.map((one) => element("p", { class: hasOldCommits(one) ? "late" : null }, commitAgeInWords(one))),
+  ];
 }
 
-/** The loss of a failover now, in a sentence for each mirror that copies. @param {Verdict[]} verdicts */
-function lossInWords(verdicts) {
-  if (!verdicts.length) return "The loss of a failover is not known yet.";
-  const copying = verdicts.filter(leads);
-  const sentences = copying.map(({ source, loss }) => {
-    const name = copying.length > 1 ? source.name : "the source";
-    const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} died now`;
-    return `${when}, ${loss?.text ?? "an unknown number of records"} would be missing.`;
-  });
-  return sentences.join(" ");
-}
-
-/** The page has its own entries for these findings of its mirrors. */
-const OWN_ENTRIES = ["partition-failed", "sync-failed", "writes-after-stop", "switch-runs", "not-copied", "topic-paused"];
-
-/** The findings as entries of "To do". @param {Verdict[]} verdicts */
-const findingsOf = (verdicts) =>
-  verdicts.flatMap(({ findings, is_local }) =>
-    findings
-      .filter(({ code, severity }) => severity !== "note" && code !== "cluster-silent" && !(is_local && OWN_ENTRIES.includes(code)))
-      .map(({ text, remedy, severity }) => ({ words: `${text}; ${remedy}`, isBad: severity === "obstacle", about: {} })),
-  );
-
-/** One short sentence; empty until the verdicts arrive. @param {Verdict[]} verdicts @param {Array<{state: string}>} partitions @param {number} tasks */
-function worstNews(verdicts, partitions, tasks) {
-  const copying = verdicts.filter(leads);
-  /** @param {Verdict[]} all @param {(cluster: Cluster) => boolean} fits */
-  const names = (all, fits) => [...new Set(all.flatMap((one) => [one.source, one.destination]).filter(fits).map(({ name }) => name))].sort();
-  const [dead, active] = [names(copying, (one) => one.answers === false && !one.is_hindered), names(verdicts, (one) => one.active_topics > 0)];
-  const failed = partitions.filter((one) => one.state === "FAILED").length;
-  const withFinding = (/** @type {string} */ wanted) => copying.find(({ findings }) => findings.some(({ severity }) => severity === wanted))?.destination.name;
-  const conflict = verdicts.find(({ findings }) => findings.some(({ code }) => code === "conflict"));
-  if (conflict) return `Conflict: ${names([conflict], () => true).join(" and ")} have both taken over.`;
-  if (dead.length) return `${listInWords(dead, 2)} ${dead.length > 1 ? "do" : "does"} not answer.`;
-  if (failed) return `${plural(failed, "partition")} ${failed > 1 ? "are" : "is"} FAILED.`;
-  if (withFinding("obstacle")) return `A switch to ${withFinding("obstacle")} would be refused.`;
-  if (withFinding("wait")) return `${withFinding("wait")} is not ready yet.`;
-  if (tasks) return `${plural(tasks, "task")} ${tasks > 1 ? "are" : "is"} open.`;
-  if (!active.length) return "";
-  if (active.length > 1) return `Clients use ${active.length > 2 ? plural(active.length, "cluster") : active.join(" and ")}.`;
-  return `Clients use ${active[0]}${copying.length ? ", and the standby is ready" : ""}.`;
-}
+/** @param {Verdict[]} verdicts @param {Partition[]} partitions */
+const pictures = (verdicts, partitions) => groupsOf(verdicts, ({ mirror, pair }) => [mirror, pair].sort()).flatMap((both) => picture(both, partitions));

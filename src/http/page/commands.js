@@ -8,14 +8,17 @@ const DEFAULT_SERVER = "127.0.0.1:9494";
 
 /** The address of this process's listener, if a command must name it. */
 function serverOf(status) {
+  // A command for a pair can belong to either site, and finds its listener in the configuration.
+  if (status.mirrors.some(({ names }) => names.site)) return undefined;
+
   const address = status.group.members.find((member) => member.sidecar === status.sidecar)?.address;
   return address === DEFAULT_SERVER ? undefined : address;
 }
 
-const SWITCH = "--(?:add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|force|grants|list|remove|reset-offsets|to-earliest|to-latest)(?![\\w-])";
+const SWITCH = "--(?:abandon-source|add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|fence|force|grants|json|list|raise-epochs|remove|reset-offsets|to-earliest|to-latest|verbose|wait|yes)(?![\\w-])";
 /** No value makes a shell run code or a terminal act, because reasons also contain names that any client can choose. */
 const VALUE = String.raw`(?:"User:\$\{[A-Z_]+:\?\}"|\$'(?:[\w.:@/-]|\\\d{3})*'|(?:'[^'\p{Cc}]*'|\\'|[\w.,:@%+=/-])+(?<![.,:]))`;
-const PROGRAM = "truemirror (?:check|describe|failover|pause|plan|recover|resume|start|stop|verify)|kafka-[a-z-]+\\.sh(?= --)";
+const PROGRAM = "truemirror (?:check|describe|failover|pause|plan|recover|replay|resume|run|start|status|stop|switch|verify)|kafka-[a-z-]+\\.sh(?= --)";
 const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
 const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
@@ -41,12 +44,12 @@ function completed(command, { mirror, topics, server }) {
   const [program, verb, ...options] = command.split(" ");
   if (program !== "truemirror") return command;
   let whole = command;
-  if (!options.length && !["check", "describe", "plan"].includes(verb)) {
-    // A stop is one-way, so the page does not choose its topics.
-    if (["failover", "stop"].includes(verb) || !topics) return null;
+  if (!options.length && !["check", "describe", "plan", "run", "status"].includes(verb)) {
+    // These commands move clients or send records, so the page does not choose their topics.
+    if (["failover", "replay", "stop", "switch"].includes(verb) || !topics) return null;
     whole += option("mirror", mirror) + option("topics", topics.join(","));
   }
-  const readsConfig = ["check", "plan", "verify"].includes(verb);
+  const readsConfig = ["check", "plan", "replay", "run", "verify"].includes(verb);
   return server && !readsConfig && !options.includes("--server") ? whole + option("server", server) : whole;
 }
 

@@ -21,13 +21,16 @@ function fill(node, attributes, children) {
 const pasteable = (command) =>
   element("code", { class: "command" }, command.split(" ").flatMap((word, index) => [index ? " " : null, element("span", {}, word)]));
 
+/** A gap parts the lines of a text, because on a phone each of them wraps. */
+const inLines = (text) => text.split("\n").flatMap((line, index) => (index ? [element("span", { class: "gap" }), line] : [line]));
+
 /** A reason, with its commands completed for `scope`. */
-const withCommands = (text, scope) => inParts(text, scope).map((part) => (part.command ? pasteable(part.command) : part));
+const withCommands = (text, scope) => inParts(text, scope).flatMap((part) => (part.command ? pasteable(part.command) : inLines(part)));
 
 /** Text in which backticks mark commands and other code. */
 const marked = (text, scope) =>
-  text.split("`").map((part, index) => {
-    if (index % 2 === 0) return part;
+  text.split("`").flatMap((part, index) => {
+    if (index % 2 === 0) return inLines(part);
     const [before, found, after] = inParts(part, scope);
     return found?.command && !before && !after ? pasteable(found.command) : element("code", {}, part);
   });

@@ -8,7 +8,8 @@ const choices = { topic: "", state: "", partition: "", hours: 6 };
 let [status, partitions, histories, observed] = [null, [], new Map(), new Map()];
 /** The server's time, and the time of its last answer here. */
 let [now, heardAt, trouble] = [Date.now(), null, ""];
-let [listed, cursor, plan, shown] = [innerWidth > 640 ? 20 : 5, null, null, []];
+const isPhone = () => innerWidth <= 640;
+let [listed, cursor, plan, shown] = [isPhone() ? 5 : 20, null, null, []];
 
 let [verdicts, verdictsDue] = [[], 0];
 
@@ -48,22 +49,27 @@ function render() {
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
   const obstacles = [...obstaclesOf(status, all, now, remedies, verdicts), ...findingsOf(verdicts)];
-  const isWell = verdicts.length > 0 && !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
-    && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
-  const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);
-  document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
-  document.title = `${isBad ? "! " : ""}${standsBy(status) ? "Stands by." : mirrorsInWords(all)} truemirror ${status.sidecar}`;
+  const health = healthOf(status, all, verdicts, obstacles);
+  const news = worstNews(verdicts, all, obstacles.length);
+  const site = status.mirrors[0]?.names.site;
+  const atSite = site ? ` at ${site}` : "";
+  document.body.dataset.health = health;
+  document.title = `${health === "bad" ? "! " : ""}${news} truemirror${atSite || ` ${status.sidecar}`}`;
+  show(at("site"), `truemirror${atSite}`);
   show(at("process"), `${status.sidecar}, version ${status.version}`);
-  show(at("news"), worstNews(verdicts, all, obstacles.length));
-  show(at("clusters"), pictures(verdicts));
+  show(at("news"), news);
+  show(at("last-command"), lastCommandsInWords(verdicts));
+  show(at("clusters"), pictures(verdicts, all));
   show(at("headline"), headline(all, status, verdicts));
   const server = serverOf(status);
-  show(at("notes"), notes(all, server));
-  show(at("to-do"), toDo(all, obstacles, remedies, server));
+  show(at("notes"), notes(all, server), otherPages(verdicts));
+  show(at("to-do"), toDo(all.filter((one) => !isInFinding(verdicts, "partition-failed", one)), obstacles, remedies, server));
 
+  const hasNoCopy = standsBy(status, all);
+  for (const part of document.querySelectorAll("[data-of-copy]")) part.hidden = hasNoCopy;
   renderMirrors();
   // Both choices show the same in the first hour.
-  at("hours").hidden = ![...histories.values()].some((one) => one.age_seconds[0] > 3600);
+  at("hours").hidden = !lagOf(all).partitions || ![...histories.values()].some((one) => one.age_seconds[0] > 3600);
   for (const button of document.querySelectorAll("[data-hours]")) {
     button.setAttribute("aria-pressed", String(Number(button.dataset.hours) === choices.hours));
   }
@@ -75,9 +81,11 @@ function render() {
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
   const selected = all.find((one) => one.id === choices.partition);
   show(at("selected"), selected ? details(selected, status, remedies, now) : null);
-  show(at("partitions"), table(shown, listed, server));
+  const isFolded = isPhone() && !choices.state && !choices.topic;
+  show(at("partitions"), (isFolded ? foldedTable : table)(shown, listed, server));
   show(at("transactions"), transactions(wanted, now, server));
   show(at("held"), heldTopics(status, isWanted));
+  show(at("processes-title"), `Processes${atSite}`);
   show(at("processes"), processes(status, all));
 }
 
@@ -90,7 +98,7 @@ function renderMirrors() {
     const samples = recorded && samplesOf(recorded, observed.get(mirror.name), heardAt);
     return mirrorSection(mirror, status, partitions, samples, { ...look, cursor: age }, now);
   };
-  show(at("mirrors"), status.mirrors.map(section));
+  show(at("mirrors"), status.mirrors.filter((mirror) => !isIdle(mirror, partitions)).map(section));
 }
 
 /** The answer as JSON, or null if it needs the token. */
@@ -110,6 +118,13 @@ async function ask(path) {
 
 let [historyAt, missing, timer] = [-Infinity, [], null];
 
+/** Only the verdicts have the names of the clusters, and they arrive before or after the status. */
+function takeStatus(answer) {
+  for (const mirror of answer.mirrors) mirror.names = namesOf(mirror.name, verdicts);
+  partitions = partitionsOf(answer);
+  status = answer;
+}
+
 /** A silent cluster delays the verdicts, so the other figures do not wait for them. */
 async function pollVerdicts() {
   const begun = performance.now();
@@ -118,6 +133,7 @@ async function pollVerdicts() {
   const report = await ask("api/v1/readiness").catch(() => null);
   verdicts = withRates(report?.mirrors ?? [], verdicts, begun);
   verdictsDue = begun + Math.min(15000, Math.max(3000, 10 * (performance.now() - begun)));
+  if (status) takeStatus(status);
   render();
 }
 
@@ -136,7 +152,8 @@ async function poll() {
       }
       answer.missing = missing;
       answer.peers = answer.group.members.length > 1 ? await ask("api/v1/peers") : [];
-      [status, partitions, heardAt, trouble] = [answer, partitionsOf(answer), Date.now(), ""];
+      takeStatus(answer);
+      [heardAt, trouble] = [Date.now(), ""];
       const here = (name) => partitions.filter((one) => one.mirror === name && one.owner === status.sidecar);
       observed = new Map(status.mirrors.map(({ name }) => [name, observe(observed.get(name), here(name), status.started_at_seconds, arrived)]));
     }

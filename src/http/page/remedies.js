@@ -12,6 +12,9 @@ const remedyOf = (one, rows) => rows.get(one.reason_code) ?? { cause: "", remedy
 /** truemirror ends these failures by itself. */
 const REPAIRS = ["repair-waits", "recreating", "truncating", "awaits-repair"];
 
+/** True if the repair of the partition goes on without an operator. */
+const isUnderRepair = (one) => one.state === "FAILED" && Boolean(one.under_repair);
+
 /** FAILED partitions, together where they have a remedy in common. Each failure has a list of partitions for each of its reasons. */
 function failuresOf(partitions, rows) {
   const failed = partitions.filter((one) => one.state === "FAILED");
@@ -31,6 +34,8 @@ const isSlowFill = (one) => one.state !== "FAILED" && SLOW_FILLS.includes(one.re
 const OPEN_MINUTES = 15;
 const LAG_SECONDS = 60;
 
+const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS && !isSlowFill(one);
+
 const isOverdue = (one, now) => isKnown(one.open_transaction?.started_at_ms) && now - one.open_transaction.started_at_ms > OPEN_MINUTES * 60000;
 
 /** All other obstacles, each in words, with the remedy of docs/runbook/alerts.md. Backticks mark commands. */
@@ -41,44 +46,47 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
   const silence = (cluster) =>
     isKnown(cluster.last_contact_seconds) ? `has not answered for ${duration(cluster.last_contact_seconds)}` : "has not answered yet";
   const { destination, group } = status;
-  if (status.state_topic_error) add(status.state_topic_error, "remove the cause now, before you need a failover. `truemirror check` tests the topic", true);
-  if (!answers(destination)) {
+  if (status.state_topic_error) add(status.state_topic_error, "remove the cause now, before you need a failover. Test the topic: `truemirror check`", true);
+  // The verdicts of a pair have a finding for a silent cluster, with the same remedy at both sites.
+  const isSilentInPair = (verdict, side) => Boolean(verdict?.pair) && verdict.is_local && verdict[side].answers === false;
+  if (!answers(destination) && !verdicts.some((one) => isSilentInPair(one, "destination"))) {
     add(
-      `The destination ${serversInWords(destination)} ${silence(destination)}${error(destination)}. This process copies nothing.`,
-      "check the brokers and the network with `truemirror check`. Mirroring resumes when the cluster answers",
+      `This process copies nothing: ${status.mirrors[0]?.names.destination ?? "the destination"} (${serversInWords(destination)}) ${silence(destination)}${error(destination)}.`,
+      "the copy goes on when the cluster answers. Test the brokers and the network: `truemirror check`",
       true,
     );
   }
   for (const mirror of status.mirrors) {
-    const name = quoted(mirror.name);
+    const { names } = mirror;
     const own = partitions.filter((one) => one.mirror === mirror.name);
     const isStopped = own.length > 0 && own.every((one) => one.state === "STOPPED");
-    // After a failover only a pair still needs the old source, as its standby.
-    const needsSource = !isStopped || Boolean(mirror.pair);
     const verdict = verdicts.find((one) => one.mirror === mirror.name);
-    const to = verdict?.pair && !verdict.destination.name.includes(":") ? quoted(verdict.destination.name) : "";
+    // After a failover only a pair still needs the old source, as its standby.
+    const needsSource = !isStopped && !isSilentInPair(verdict, "source");
+    const subject = names.site ? `truemirror at ${names.site}` : names.title;
     const isAlive = sharesOf(mirror, status.peers).some((share) => share.source_reachable);
     if (needsSource && !answers(mirror.source) && isAlive) {
-      add(`Mirror ${mirror.name}: process ${status.sidecar} cannot reach the source, but other processes do.`, "run `truemirror check` on its host");
+      add(`${subject}: process ${status.sidecar} cannot reach ${names.source}, but other processes do.`, "on its host, run `truemirror check`");
     } else if (needsSource && (!answers(mirror.source) || verdict?.source.answers === false)) {
-      const standby = isStopped || mirror.pair?.active === "destination";
+      const standby = isIdle(mirror, partitions) && mirror.pair.active !== "source";
       add(
-        `Mirror ${mirror.name}: the source ${silence(mirror.source)}${error(mirror.source)}.`,
-        "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring resumes when the cluster answers. " +
+        `${subject}: ${names.source} ${silence(mirror.source)}${error(mirror.source)}.`,
+        `the copy goes on when ${names.source} answers. Find out if it is down or only unreachable from here: \`truemirror check\`\n` +
           (standby
-            ? "Clients of the destination are not affected, but have no standby until then"
-            : `If the source stays down, fail over: \`truemirror ${to ? `failover --to ${to}` : `stop --mirror ${name} --all`}\` makes the copies writable. This is one-way`),
+            ? `Clients of ${names.destination} are not affected, but have no standby until then`
+            : `If it stays down, fail over. That can lose its newest records${mirror.pair ? "" : ", and is one-way"}: \`truemirror failover ${names.flags}\``),
         !standby,
       );
     }
     for (const { sidecar, source_reachable } of sharesOf(mirror, status.peers)) {
       if (source_reachable || !needsSource || !answers(mirror.source)) continue;
-      add(`Mirror ${mirror.name}: the source does not answer process ${sidecar}.`, "run `truemirror check` on the host of that process", true);
+      add(`${subject}: ${names.source} does not answer process ${sidecar}.`, "on the host of that process, run `truemirror check`", true);
     }
     for (const { topic, reason } of mirror.writes_after_stop) {
+      if (isInFinding(verdicts, "writes-after-stop", { mirror: mirror.name, topic })) continue;
       add(
-        `Mirror ${mirror.name}, topic ${topic}: ${reason}. truemirror does not copy them.`,
-        "move the producers to the destination. If the source stays in use on purpose, `truemirror recover` acknowledges this",
+        `${subject}, topic ${topic}: ${reason}. truemirror does not copy them.`,
+        `move the producers to ${names.destination}. If ${names.source} stays in use on purpose, acknowledge this: \`truemirror recover\``,
         true,
         { mirror: mirror.name, topics: [topic] },
       );
@@ -90,19 +98,20 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     for (const same of groupsOf(errors, reasonOf)) {
       const topics = topicsOf(same);
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
-      add(`Mirror ${mirror.name}: ${words}`, null, true, { mirror: mirror.name, topics });
+      add(`${subject}: ${words}`, null, true, { mirror: mirror.name, topics });
     }
     for (const same of groupsOf(own.filter(isSlowFill), (one) => one.reason_code)) {
       const [first] = same;
       const [{ remedy }, isBad] = [remedyOf(first, rows), BLOCKED_FILLS.includes(first.reason_code)];
       const others = same.length > 1 ? ` and ${count(same.length - 1)} more like it` : "";
       const about = { mirror: mirror.name, topics: topicsOf(same) };
-      add(`Mirror ${mirror.name}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);
+      add(`${subject}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);
     }
-    if (mirror.switch) add(`Mirror ${mirror.name}: ${mirror.switch}`, "wait for its end, and start no client at the destination before");
-    if (mirror.write_fence) add(`Mirror ${mirror.name}: ${mirror.write_fence}`, "nothing, if no producer is to write to the source");
+    const hasSwitchFinding = isInFinding(verdicts, "switch-runs", { mirror: mirror.name });
+    if (mirror.switch && !hasSwitchFinding) add(`${subject}: ${mirror.switch}`, `wait for its end, and start no client at ${names.destination} before`);
+    if (mirror.write_fence) add(`${subject}: ${mirror.write_fence}`, `nothing, if no producer is to write to ${names.source}`);
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
-      if (last_error) add(`Mirror ${mirror.name}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
+      if (last_error) add(`${subject}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
     }
   }
   for (const peer of status.peers.filter((one) => one.error)) {
@@ -126,7 +135,6 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
       "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
     );
   }
-  const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS && !isSlowFill(one);
   const late = partitions.filter(isLate);
   if (late.length) {
     add(
@@ -142,7 +150,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
       "make sure that the producer is dead, then run the command in the reason",
     );
   }
-  if (group.members.length && !group.may_decide) {
+  if (group.members.length && !group.may_decide && answers(destination)) {
     add(
       "This process has no contact to its consumer group. Other processes take over its work.",
       "look for `cannot take part in the group` in its log. Run `truemirror check`",

@@ -1,20 +1,35 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
-/** The line below the picture: forgotten producers, the active cluster of each pair, whether it mirrors, and the loss of a failover now. */
+/** The line below the picture: whether it mirrors, and the loss of a failover now. */
 function headline(partitions, status, verdicts) {
-  const pairs = status.mirrors.map(({ pair }) => pair?.summary);
-  const copying = standsBy(status) ? "" : mirrorsInWords(partitions);
-  return [lateWritesInWords(status), ...pairs, copying, lossInWords(verdicts)].filter(Boolean).join(" ");
+  // The summary of a pair stands in for the picture and the findings until they arrive.
+  const pairs = verdicts.length ? otherSiteInWords(verdicts) : status.mirrors.map(({ pair }) => pair?.summary);
+  const copying = standsBy(status, partitions) ? "" : mirrorsInWords(partitions);
+  return [copying, ...pairs, lossInWords(verdicts)].filter(Boolean).join(" ");
+}
+
+/** The colour of the page. It is green only if each direction that should copy is known to do so. */
+function healthOf(status, partitions, verdicts, obstacles) {
+  if (obstacles.some((one) => one.isBad) || partitions.some((one) => one.state === "FAILED" && !isUnderRepair(one))) return "bad";
+
+  const copying = verdicts.filter(leads);
+  const tones = copying.map((one) => flowOf(one, partitions).tone);
+  const isBehind = tones.some((tone) => tone !== "good" && tone !== "unsure") || copying.some(hasOldCommits);
+  const isUnwell = partitions.some((one) => !one.mirrors && one.state !== "STOPPED") || status.mirrors.some(({ pair }) => pair && !pair.well);
+  if (obstacles.length || isBehind || isUnwell) return "warn";
+
+  const hasTopics = verdicts.some(({ source, destination }) => source.active_topics + destination.active_topics > 0);
+  return !hasTopics || tones.includes("unsure") || copying.some(lacksCommitAge) ? "unsure" : "good";
 }
 
 /** Figures that this line leaves out. */
 function notes(partitions, server) {
   const { undecided } = lagOf(partitions);
-  const failed = partitions.find((one) => one.state === "FAILED");
+  const failed = partitions.find((one) => one.state === "FAILED" && !isUnderRepair(one));
   return [
-    undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions of the source.`) : null,
+    undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions.`) : null,
     failed
-      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them and changes nothing.`, { server }))
+      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. A dry run counts them: \`truemirror failover --dry-run ${failed.names.flags}\``, { server }))
       : null,
   ];
 }
@@ -33,13 +48,17 @@ function toDo(partitions, obstacles, remedies, server) {
   return isNothing ? element("p", { class: "quiet" }, "Nothing.") : element("ul", { class: "entries" }, entries);
 }
 
-function obstacle({ words, remedy, isBad, about }, server) {
+/** A remedy in which backticks mark commands. No full stop follows a command. */
+const remedyLine = (remedy, scope) => element("p", { class: "reason" }, element("b", {}, "Remedy: "), marked(remedy, scope), remedy.endsWith("`") ? "" : ".");
+
+function obstacle({ words, remedy, plainRemedy, isBad, about }, server) {
   const scope = { ...about, server };
   return element(
     "li",
     { class: isBad ? "bad" : "warn" },
     element("p", { class: "reason" }, withCommands(words, scope)),
-    remedy && element("p", {}, element("b", {}, "Remedy: "), marked(remedy, scope), "."),
+    remedy && remedyLine(remedy, scope),
+    plainRemedy && element("p", { class: "reason" }, element("b", {}, "Remedy: "), withCommands(plainRemedy, scope)),
   );
 }
 
@@ -57,6 +76,9 @@ function failure({ cause, remedy, reasons }, server) {
   const [first, scope] = [all[0], scopeOf(all, server)];
   const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
   const retry = REPAIRS.includes(first.reason_code) ? "no command is needed" : withCommands(retryInWords(first), scope);
+  const isRepair = all.every(isUnderRepair);
+  // The causes and remedies of the manual cannot have the names of the clusters.
+  const where = first.names.site ? `; the source is ${first.names.source}, and the destination ${first.names.destination}` : `, mirror ${first.mirror}`;
   const reason = (same) =>
     element(
       "li",
@@ -66,13 +88,13 @@ function failure({ cause, remedy, reasons }, server) {
     );
   return element(
     "li",
-    { class: "bad", "data-key": first.id },
-    element("p", {}, element("b", {}, `${listInWords(scope.topics, 5)}: ${plural(all.length, "partition")} FAILED`), `${numbers}, mirror ${first.mirror}`),
+    { class: isRepair ? "warn" : "bad", "data-key": first.id },
+    element("p", {}, element("b", {}, `${listInWords(scope.topics, 5)}: ${plural(all.length, "partition")} ${isRepair ? "under repair" : "FAILED"}`), numbers, where),
     cause ? element("p", {}, "Cause: ", marked(cause, { server }), ".") : null,
-    element("p", {}, element("b", {}, "Remedy: "), marked(remedy, scope), "."),
+    remedyLine(remedy, scope),
     element("ul", {}, reasons.slice(0, LISTED).map(reason), more(reasons)),
     first.owner
-      ? element("p", { class: "quiet" }, "Retry: ", retry, ".")
+      ? element("p", { class: "quiet" }, "Retry: ", retry)
       : null,
   );
 }
@@ -93,9 +115,10 @@ function mirrorSection(mirror, status, partitions, samples, choices, now) {
   return element(
     "section",
     { class: "mirror", "data-key": mirror.name },
-    element("h2", {}, `Mirror ${mirror.name}`),
-    element("p", { class: "quiet" }, `from ${serversInWords(mirror.source)} to ${serversInWords(status.destination)}`, mirror.deleting ? "; is being deleted" : ""),
-    samples ? element("div", { class: "charts" }, chart(mirror.name, samples, "lag", look), chart(mirror.name, samples, "throughput", look)) : null,
+    element("h2", {}, mirror.names.title),
+    mirror.names.site ? null : element("p", { class: "quiet" }, `from ${serversInWords(mirror.source)} to ${serversInWords(status.destination)}`),
+    mirror.deleting ? element("p", { class: "quiet" }, "This mirror is being deleted.") : null,
+    samples && lagOf(own).partitions ? element("div", { class: "charts" }, chart(mirror.name, samples, "lag", look), chart(mirror.name, samples, "throughput", look)) : null,
     element(
       "ul",
       { class: "facts" },
@@ -141,8 +164,8 @@ function details(one, status, remedies, now) {
     ["Reason", reason && withCommands(reason, scope)],
     ["Remedy", remedy ? marked(remedy, scope) : ""],
     ["Owner", owner],
-    ["Source offset", figure(one.source_last_stable_offset)],
-    ["Destination offset", figure(one.destination_high_watermark)],
+    [`Offset at ${one.names.source}`, figure(one.source_last_stable_offset)],
+    [`Offset at ${one.names.destination}`, figure(one.destination_high_watermark)],
     ["Lag", isKnown(one.lag_records) ? `${plural(one.lag_records, "record")}, ${duration(one.lag_seconds)}` : figure(null)],
     ["Verified", verifiedInWords(one)],
     ["Open transaction", open ? transactionInWords(open, now) : ""],
@@ -169,15 +192,29 @@ function headingOf(one) {
   return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
 }
 
+/** The table for a phone, where a row takes several lines: the healthy partitions are one line together. */
+function foldedTable(partitions, limit, server) {
+  const isHealthy = (one) => one.mirrors && !isLate(one) && !one.reason && isKnown(one.lag_records);
+  const healthy = partitions.filter(isHealthy);
+  const line = `${plural(healthy.length, "healthy partition")}, lag ${lagInWords(lagOf(healthy))}`;
+  return [
+    ...table(partitions.filter((one) => !isHealthy(one)), limit, server),
+    healthy.length ? element("button", { type: "button", class: "folded", "data-state": "MIRRORING" }, line) : null,
+  ];
+}
+
 /** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */
 function table(partitions, limit, server) {
+  if (!partitions.length) return [];
+  const { names } = partitions[0];
+  const source = partitions.every((one) => one.names.source === names.source) ? names.source : "the source";
   const none = (one) => (one.state === "STOPPED" ? "-" : "unknown");
   const figure = (one, number, words = String) => (isKnown(number) ? words(number) : none(one));
   const columns = [
     ["Topic", "name", (one) => element("a", { href: "#", "data-partition": one.id }, one.topic)],
     ["Partition", "figure", (one) => String(one.partition)],
-    ["Source offset", "figure", (one) => figure(one, one.source_last_stable_offset)],
-    ["Destination offset", "figure", (one) => figure(one, one.destination_high_watermark)],
+    [`Offset at ${source}`, "figure", (one) => figure(one, one.source_last_stable_offset)],
+    [`Offset at ${names.destination}`, "figure", (one) => figure(one, one.destination_high_watermark)],
     ["Lag", "figure", (one) => figure(one, one.lag_records, count)],
     ["Seconds", "figure", (one) => figure(one, one.lag_seconds, (seconds) => seconds.toFixed(1))],
     ["State", "name", (one) => element("span", { class: `word ${one.state}` }, one.state)],
@@ -231,13 +268,13 @@ function heldTopics(status, isWanted) {
       .filter(Boolean)
       .join("; ");
   const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter((one) => isWanted(mirror.name, one.topic) && changesOf(one)));
-  if (!held.length) return element("p", { class: "quiet" }, "None differs from its value at STOPPED.");
+  if (!held.length) return element("p", { class: "quiet" }, "A switch or failover changes none.");
   const groups = groupsOf(held, changesOf);
   const entry = (same) => element("li", {}, element("b", {}, listInWords(topicsOf(same), LISTED)), `: ${changesOf(same[0])}`);
   return element(
     "details",
     {},
-    element("summary", {}, `${plural(held.length, "topic")} will have other settings at STOPPED`),
+    element("summary", {}, `${plural(held.length, "topic")} will have other settings after a switch or failover`),
     element("ul", { class: "entries" }, groups.slice(0, LISTED).map(entry), more(groups)),
   );
 }

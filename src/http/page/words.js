@@ -6,7 +6,7 @@ const STATES = {
   WAITING: "MIRRORING, but a cluster or a process does not answer",
   UNKNOWN: "truemirror has not looked at the partition yet",
   LOG_TRUNCATION: "truemirror compares both logs, or the copy can show fillers",
-  EPOCH_FENCING: "the source has a new leader; truemirror checks its log",
+  EPOCH_FENCING: "the original has a new leader; truemirror checks its log",
   PAUSING: "truemirror waits for the last answers before PAUSED",
   PAUSED: "an operator paused the topic",
   STOPPING: "truemirror copies the last records before STOPPED",
@@ -62,12 +62,14 @@ function partitionsOf(status) {
       const id = `${mirror.name}/${one.topic}/${one.partition}`;
       const mirrors = one.state === "MIRRORING" && owner !== null && reached && sourceAnswers;
       const state = one.state === "MIRRORING" && !mirrors ? "WAITING" : one.state;
-      all.set(id, { ...one, id, state, owner, mirror: mirror.name, mirrors, sourceAnswers, destinationAnswers: reached });
+      all.set(id, { ...one, id, state, owner, mirror: mirror.name, names: mirror.names, mirrors, sourceAnswers, destinationAnswers: reached });
     };
     mirror.other_partitions.forEach(add(null, answers(mirror.source)));
     for (const share of sharesOf(mirror, status.peers)) share.partitions.forEach(add(share.sidecar, share.source_reachable));
     mirror.partitions.forEach(add(status.sidecar, answers(mirror.source)));
-    return [...all.values()].sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+    // In a pair a STOPPED partition is an original, which the other site copies.
+    const copies = [...all.values()].filter((one) => !mirror.pair || one.state !== "STOPPED");
+    return copies.sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
   });
 }
 
@@ -75,8 +77,8 @@ const isStalled = (one) => one.state === "WAITING";
 
 /** Why a partition is WAITING. */
 function silenceInWords(one, subject) {
-  if (!one.destinationAnswers) return "the destination does not answer";
-  return one.sourceAnswers ? `no process answers for ${subject}` : "the source does not answer";
+  if (!one.destinationAnswers) return `${one.names.destination} does not answer`;
+  return one.sourceAnswers ? `no process answers for ${subject}` : `${one.names.source} does not answer`;
 }
 
 /** The lag of all partitions that are not STOPPED. */
@@ -104,8 +106,10 @@ function lagInWords({ records, isMinimum, partitions }) {
 const lagWithTime = (lag) =>
   `${lagInWords(lag)}${lag.records && isKnown(lag.seconds) && !lag.isMinimum ? ` (${duration(lag.seconds)})` : ""}`;
 
-/** True if the pair of each mirror copies all of its topics. */
-const standsBy = ({ mirrors }) => mirrors.length > 0 && mirrors.every(({ pair }) => pair?.well && pair.active === "destination");
+/** True for a mirror of a pair that copies no partition, as at the active site. */
+const isIdle = (mirror, partitions) => Boolean(mirror.pair) && !partitions.some((one) => one.mirror === mirror.name);
+
+const standsBy = ({ mirrors }, partitions) => mirrors.length > 0 && mirrors.every((mirror) => isIdle(mirror, partitions));
 
 /** Whether it mirrors, in a sentence. */
 function mirrorsInWords(partitions) {
@@ -120,18 +124,11 @@ function mirrorsInWords(partitions) {
   return `${count(mirroring)} of ${plural(total, "partition")} mirror${total === 1 ? "s" : ""}${why}${rest}.`;
 }
 
-/** The records that forgotten producers wrote to the source, in a sentence. */
-function lateWritesInWords(status) {
-  const [first, ...others] = status.mirrors.flatMap((mirror) => mirror.writes_after_stop);
-  if (!first) return "";
-  return `Topic ${first.topic}: ${first.reason}${others.length ? `; ${plural(others.length, "more topic")} like it` : ""}.`;
-}
-
 /** Words for a state without a reason. */
 const WAITS = {
   UNKNOWN: "nothing is known of it yet",
   LOG_TRUNCATION: "both logs are being compared",
-  EPOCH_FENCING: "the source's leader changed, its log is being checked",
+  EPOCH_FENCING: "the leader of the original changed, its log is being checked",
   PAUSING: "the last answers are awaited",
   PAUSED: "until resumed",
   STOPPING: "the last records are being copied",
@@ -140,8 +137,9 @@ const WAITS = {
 };
 
 /** "1 FAILED, 298 MIRRORING" */
-function statesInWords(partitions) {
-  const counts = countStates(partitions);
+const statesInWords = (partitions) => countsInWords(countStates(partitions));
+
+function countsInWords(counts) {
   return Object.keys(STATES).filter((state) => counts[state]).map((state) => `${count(counts[state])} ${state}`).join(", ");
 }
 
@@ -183,7 +181,7 @@ function reasonInWords(one) {
   const parts = [sharedReason(one) ?? WAITS[one.state], retryInWords(one)];
   if (isStalled(one)) parts.unshift(silenceInWords(one, "this partition"));
   if (one.state !== "FAILED" && one.undecided_records > 0) {
-    parts.push(`${plural(one.undecided_records, "record")} wait for open transactions of the source`);
+    parts.push(`${plural(one.undecided_records, "record")} wait for open transactions of ${one.names.source}`);
   }
   return parts.filter(Boolean).join("; ");
 }
@@ -202,7 +200,7 @@ const transactionInWords = (open, now) =>
 
 const JOBS = {
   configs: ["topic configs", "kept equal"],
-  groups: ["offsets of groups", "synced"],
+  groups: ["commits of groups", "copied"],
   group_configs: ["configs of groups", "copied"],
   acls: ["ACLs", "copied"],
   quotas: ["client quotas", "copied"],

@@ -1,14 +1,17 @@
 //! The status page of real processes. `tests/without_brokers` has the other tests of the page.
 
+use crate::failback::pairs::{start_pair, wait_standing_by};
 use crate::support::browser::{commands, document, shown, text};
 use crate::support::daemon::{Daemon, state_topic};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
+use crate::support::process::free_port;
 use crate::support::producer::TestRecord;
 use crate::support::proxy::Mode;
 use crate::support::status::{wait_failed, wait_mirrored};
-use crate::support::steps::{produce, restart, start};
+use crate::support::steps::{produce, reconfigure, restart, start};
 
 /// Opens the page until its first line begins with `headline`, and it has `words` somewhere.
 async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
@@ -60,12 +63,37 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     daemon.wait_until("the source is gone", is_gone).await;
     let page = shows(&mut daemon, "0 of 2 partitions mirror", "1 WAITING").await;
     // The listener has a port of the system.
-    let stop = "truemirror stop --mirror test --all --server 127.0.0.1:";
+    let failover = "truemirror failover --mirror test --all --server 127.0.0.1:";
     let commands = commands(&page);
     assert!(
-        commands.iter().any(|command| command.starts_with(stop)),
+        commands.iter().any(|command| command.starts_with(failover)),
         "{commands:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_active_site_shows_the_partitions_the_commits_and_the_page_of_the_standby() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("pair-page");
+    source.create_topic(&topic, 2, 1, &[]).await;
+    let (mut standby, mut active) = start_pair(source, destination, &[&topic], "").await;
+    wait_mirrored(&mut standby, &topic, 0).await;
+
+    // A process names its page by the configuration, so port 0 will not do.
+    let address = format!("127.0.0.1:{}", free_port());
+    let table = |bind: &str| format!("[http]\nbind = {bind:?}");
+    reconfigure(&standby, &table("127.0.0.1:0"), &table(&address));
+    restart(&mut standby).await;
+    wait_mirrored(&mut standby, &topic, 0).await;
+    wait_standing_by(&mut active).await;
+
+    let commits = "The commits of groups at the destination are up to";
+    let page = shows(&mut active, "Partitions at", commits).await;
+    let link = format!(r#"<a href="http://{address}/">"#);
+    assert!(page.contains(&link), "{page}");
+
+    done(&mut standby, &["pause", "--mirror", "test", "--all"]).await;
+    shows(&mut active, "Partitions at", "<b>2 PAUSED</b>").await;
 }
 
 /// For `tests/run full`: these tests wait for samples of the history, or for thousands of

@@ -2,4 +2,5 @@
 
 mod alerts;
 mod board;
+mod pair_page;
 mod status_page;

@@ -36,7 +36,7 @@ async fn served(
     served_with(status, peers, access, None).await
 }
 
-async fn served_with(
+pub(super) async fn served_with(
     status: Status,
     peers: Vec<PeerResponse>,
     access: Access,
@@ -74,7 +74,7 @@ fn cluster(reachable: bool) -> ClusterStatus {
 }
 
 /// A mirror of topics with ten partitions each, all of them well.
-fn healthy(partitions: i32) -> Status {
+pub(super) fn healthy(partitions: i32) -> Status {
     let one = |index: i32| PartitionStatus {
         source_last_stable_offset: Some(40_018),
         destination_high_watermark: Some(40_018),
@@ -181,14 +181,14 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
         &format!("<b>{escaped}: 1 partition FAILED</b>"),
         &format!("differ at offset 17: {escaped}"),
         &format!("Mirror eu-to-us, groups: group {escaped}"),
-        "stop that program, then mirror the topic again",
+        "stop them, then mirror the topic again",
         &format!("{escaped}={escaped}"),
     ] {
         assert!(page.contains(words), "{words} in {page}");
     }
     let topic = escaped.replace('\'', r"'\''");
     let retry = format!(
-        "not tried again until truemirror recover --mirror eu-to-us --topics '{topic}' --server us-1:9494."
+        "not tried again until truemirror recover --mirror eu-to-us --topics '{topic}' --server us-1:9494"
     );
     assert!(shown(&page).contains(&retry), "{retry} in {page}");
     assert!(!page.contains("<img"), "{page}");
@@ -272,7 +272,7 @@ async fn a_dead_source_is_said_with_the_remedy() {
         commands(&page),
         [
             "truemirror check",
-            "truemirror stop --mirror eu-to-us --all --server us-1:9494"
+            "truemirror failover --mirror eu-to-us --all --server us-1:9494"
         ]
     );
     assert!(text(&page, "summary").starts_with("10 partitions: 10 WAITING;"));
@@ -335,7 +335,7 @@ async fn a_reason_stands_once_and_its_commands_are_complete() {
     assert_eq!(
         commands(&page),
         [
-            "truemirror stop --dry-run --mirror eu-to-us --all",
+            "truemirror failover --dry-run --mirror eu-to-us --all",
             recover,
             recover,
             acls("orders-2").as_str(),
@@ -395,7 +395,7 @@ async fn held_configs_are_folded_and_only_those_that_differ() {
     status.recorded = BTreeMap::from([("eu-to-us".to_owned(), recorded)]);
     let page = opened(status, Access::default(), "").await;
     for words in [
-        "<details><summary>2 topics will have other settings at STOPPED</summary>",
+        "<details><summary>2 topics will have other settings after a switch or failover</summary>",
         "<li><b>a, c</b>: retention.ms=1000</li></ul></details>",
     ] {
         assert!(page.contains(words), "{words} in {page}");
@@ -429,6 +429,8 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
             "is_local": true,
             "source": { "name": "eu", "answers": source_answers, "active_topics": 1 },
             "destination": { "name": "us", "answers": true, "active_topics": 0 },
+            "lag": 1204,
+            "partitions": { "by_state": { "MIRRORING": 1 }, "under_repair": 0 },
             "loss": { "text": loss },
             "findings": [],
         });
@@ -443,7 +445,7 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
     let is_green = |page: &str| page.contains(r#"<body data-health="good""#);
 
     let page = opened_with(true, "at most 1204 records from the last 1 s").await;
-    let loss = "If the source died now, at most 1204 records from the last 1 s would be missing.";
+    let loss = "If eu died now, at most 1204 records from the last 1 s would be missing.";
     assert!(
         text(&page, "headline").ends_with(loss) && is_green(&page),
         "{page}"

@@ -1,0 +1,4 @@
+// The types of news.js.
+
+/// <reference path="verdicts.d.ts" />
+/// <reference path="verdicts.js" />

@@ -1,0 +1,124 @@
+// The headline and the sentences below it, from the verdicts on readiness. Must not touch the document.
+
+/* exported lastCommandsInWords, lossInWords, otherSiteInWords, worstNews */
+/* global countsInWords, countsOf, duration, flowOf, hasFinding, hasOldCommits, isInterrupted, lacksCommitAge, leads, listInWords, nameOf, plural */
+
+/** @param {Verdict[]} verdicts @param {(cluster: Cluster) => boolean} fits */
+function clusterNames(verdicts, fits) {
+  const clusters = verdicts.flatMap((one) => [one.source, one.destination]);
+  return [...new Set(clusters.filter(fits).map(({ name }) => name))].sort();
+}
+
+/** A site that cannot read the record of a command knows only that the clients have moved. @param {string} kind */
+const actInWords = (kind) => (kind === "move" ? "switch or failover" : kind);
+
+/** "us is active after the failover" @param {string} name @param {Verdict[]} verdicts */
+function activeInWords(name, verdicts) {
+  const command = verdicts.find(({ last_command }) => last_command?.to === name)?.last_command;
+  return `${name} is active${command ? ` after the ${actInWords(command.kind)}` : ""}`;
+}
+
+/** A silent active cluster calls for a failover, and a silent standby does not. @param {Verdict[]} verdicts */
+function silenceNews(verdicts) {
+  const copying = verdicts.filter(leads);
+  // After a failover only a pair still needs the old cluster.
+  const inUse = verdicts.filter((one) => one.pair || leads(one));
+  const silent = clusterNames(inUse, (one) => one.answers === false && !one.is_hindered);
+  if (!silent.length) return "";
+  if (silent.length > 1) return `${listInWords(silent, 2)} do not answer.`;
+
+  const [name] = silent;
+  if (copying.some(({ source }) => source.name === name)) return `The active cluster ${name} does not answer.`;
+  if (!copying.some(({ destination }) => destination.name === name)) return `${name} does not answer.`;
+  const active = copying.length === 1 ? `${activeInWords(copying[0].source.name, copying)}. ` : "";
+  return `${active}The standby ${name} does not answer.`;
+}
+
+/** The news about one direction in the order of urgency; false for each that does not apply. @param {Verdict} verdict @param {Partition[]} partitions */
+function copyNews(verdict, partitions) {
+  const standby = verdict.destination.name;
+  const { byState, failed, underRepair } = countsOf(verdict, partitions);
+  const hindered = [verdict.source, verdict.destination].find((one) => one.is_hindered);
+  const has = (/** @type {string} */ severity) => verdict.findings.some((one) => one.severity === severity);
+  const are = (/** @type {number} */ number) => `${plural(number, "partition")} ${number > 1 ? "are" : "is"}`;
+
+  return [
+    hindered !== undefined && `truemirror cannot use ${hindered.name}.`,
+    verdict.processes?.length === 0 && `truemirror does not run at ${standby}, so nothing is copied.`,
+    failed > 0 && `${are(failed)} FAILED at ${standby}.`,
+    hasFinding(verdict, "switch-runs") && `A switch to ${standby} is running.`,
+    underRepair > 0 && `${activeInWords(verdict.source.name, [verdict])}. The standby ${standby} is under repair.`,
+    byState.PAUSED > 0 && `${are(byState.PAUSED)} PAUSED at ${standby}.`,
+    has("obstacle") && `A switch to ${standby} would be refused.`,
+    hasFinding(verdict, "first-copy") && `The first copy to ${standby} is running.`,
+    has("wait") && `The standby ${standby} is not ready yet.`,
+    flowOf(verdict, partitions).tone === "warn" && `The copy at ${standby} is behind.`,
+    hasOldCommits(verdict) && `The commits at ${standby} are up to ${duration(verdict.commit_age_seconds ?? 0)} old.`,
+  ];
+}
+
+/** The second sentence of the headline, while the copy has no bad news. @param {Verdict[]} verdicts @param {Partition[]} partitions @param {number} tasks */
+function standbyNews(verdicts, partitions, tasks) {
+  const written = verdicts.find((one) => hasFinding(one, "writes-after-stop"));
+  if (written) return `Producers have still written to ${written.source.name}.`;
+  const unstarted = verdicts.find((one) => hasFinding(one, "no-process"));
+  if (unstarted) return `truemirror does not run at ${unstarted.destination.name}.`;
+  if (tasks) return `${plural(tasks, "task")} ${tasks > 1 ? "are" : "is"} open.`;
+
+  const copying = verdicts.filter(leads);
+  if (copying.length !== 1) return "";
+  const [verdict] = copying;
+  const standby = verdict.destination.name;
+  if (flowOf(verdict, partitions).tone !== "good") return `No copy to ${standby} is known to run.`;
+  return lacksCommitAge(verdict) ? `Its records are copied to ${standby}.` : `The standby ${standby} is ready.`;
+}
+
+/** The headline: at most two short sentences. @param {Verdict[]} verdicts @param {Partition[]} partitions @param {number} tasks */
+function worstNews(verdicts, partitions, tasks) {
+  if (!verdicts.length) return "The state of the clusters is not known yet.";
+  const conflict = verdicts.find((one) => hasFinding(one, "conflict"));
+  if (conflict) return `Conflict: ${clusterNames([conflict], () => true).join(" and ")} have both taken over.`;
+
+  const copying = verdicts.filter(leads);
+  const ranked = copying.flatMap((one) => copyNews(one, partitions).map((text, rank) => ({ text, rank })));
+  const bad = silenceNews(verdicts) || ranked.sort((a, b) => a.rank - b.rank).find(({ text }) => text)?.text;
+  if (bad) return bad;
+
+  const active = clusterNames(verdicts, (one) => one.active_topics > 0);
+  if (!active.length) return `No topic is copied yet. ${standbyNews(verdicts, partitions, tasks)}`.trim();
+
+  const several = active.length > 2 ? plural(active.length, "cluster") : active.join(" and ");
+  const roles = active.length > 1 ? `${several} are active` : activeInWords(active[0], verdicts);
+  return `${roles}. ${standbyNews(verdicts, partitions, tasks)}`.trim();
+}
+
+/** The line below the headline. It stays while the headline has worse news. @param {Verdict[]} verdicts */
+function lastCommandsInWords(verdicts) {
+  const commands = verdicts.flatMap((one) => one.last_command ?? []);
+  const sentences = commands.map(({ kind, to, time }) => `The last ${actInWords(kind)} to ${to} was at ${time}.`);
+  return [...new Set(sentences)].sort().join(" ");
+}
+
+/** The states of the partitions that the other site of a pair copies. @param {Verdict[]} verdicts */
+function otherSiteInWords(verdicts) {
+  const copying = verdicts.filter((one) => !one.is_local && leads(one) && !isInterrupted(one));
+  return copying.flatMap(({ destination, partitions }) => {
+    const states = partitions ? countsInWords(partitions.by_state) : "unknown";
+    return states ? `Partitions at ${destination.name}: ${states}.` : [];
+  });
+}
+
+/** The loss of a failover now, in a sentence for each mirror that copies. @param {Verdict[]} verdicts */
+function lossInWords(verdicts) {
+  if (!verdicts.length) return "The loss of a failover is not known yet.";
+
+  // A conflict has no standby to fail over to. Its finding counts the records of both clusters.
+  const inConflict = verdicts.filter((one) => hasFinding(one, "conflict")).flatMap(({ mirror, pair }) => [mirror, pair]);
+  const copying = verdicts.filter((one) => leads(one) && !inConflict.includes(one.mirror));
+  const sentences = copying.map(({ source, loss }) => {
+    const name = copying.length > 1 ? source.name : (nameOf(source) ?? "the source");
+    const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} died now`;
+    return `${when}, ${loss?.text ?? "an unknown number of records"} would be missing.`;
+  });
+  return sentences.join(" ");
+}

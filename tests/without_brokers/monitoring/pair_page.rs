@@ -1,0 +1,229 @@
+//! The status page of a pair in a real browser, at both sites. Must not need a broker.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::{PairStatus, Status};
+use truemirror_http::{Access, VerdictsSource};
+
+use super::status_page::{healthy, served_with};
+use crate::support::browser::{PHONE, commands, document_with, shown, text};
+
+/// The responses of a process of a pair whose clients use eu.
+struct Site {
+    status: Status,
+    /// The verdict on the direction from eu to us.
+    copying: Value,
+    idle: Value,
+}
+
+impl Site {
+    fn healthy(site: &str) -> Self {
+        let cluster = |name: &str| {
+            let active_topics = u8::from(name == "eu");
+            json!({ "name": name, "answers": true, "active_topics": active_topics })
+        };
+        let verdict = |from: &str, to: &str| {
+            json!({
+                "mirror": format!("{from}-to-{to}"),
+                "pair": format!("{to}-to-{from}"),
+                "is_local": to == site,
+                "source": cluster(from),
+                "destination": cluster(to),
+                "processes": [{ "host_name": format!("{to}-1"), "page": "http://127.0.0.1:9495/" }],
+                "findings": [],
+            })
+        };
+        let mut copying = verdict("eu", "us");
+        copying["lag"] = json!(78);
+        copying["commit_age_seconds"] = json!(1.2);
+        copying["partitions"] = json!({ "by_state": { "MIRRORING": 5 }, "under_repair": 0 });
+
+        let (name, pair, active, state) = match site {
+            "us" => ("eu-to-us", "us-to-eu", "source", PartitionState::Mirroring),
+            _ => (
+                "us-to-eu",
+                "eu-to-us",
+                "destination",
+                PartitionState::Stopped,
+            ),
+        };
+        let mut status = healthy(5);
+        let mirror = &mut status.mirrors[0];
+        name.clone_into(&mut mirror.name);
+        mirror.pair = Some(PairStatus {
+            name: pair.into(),
+            active: Some(active),
+            is_well: true,
+            summary: String::new(),
+        });
+        for partition in &mut mirror.partitions {
+            partition.state = state;
+        }
+
+        Self {
+            status,
+            copying,
+            idle: verdict("us", "eu"),
+        }
+    }
+
+    async fn open(&self, browser_flags: &[&str]) -> String {
+        let report = json!({ "mirrors": [self.copying, self.idle] }).to_string();
+        let verdicts: VerdictsSource =
+            Arc::new(move || Box::pin(std::future::ready(report.clone().into_bytes())));
+
+        let status = self.status.clone();
+        let (_server, addr) =
+            served_with(status, Vec::new(), Access::default(), Some(verdicts)).await;
+        document_with(&format!("http://{addr}/"), browser_flags).await
+    }
+}
+
+#[track_caller]
+fn assert_has(page: &str, parts: &[&str]) {
+    let (body, _) = page.split_once("<script").unwrap();
+    for part in parts {
+        assert!(body.contains(part), "{part} in {body}");
+    }
+}
+
+#[tokio::test]
+async fn both_sites_show_the_direction_that_copies_and_not_the_idle_mirror() {
+    for (site, charts) in [("eu", 0), ("us", 2)] {
+        let page = Site::healthy(site).open(&[]).await;
+
+        assert_eq!(
+            text(&page, "news"),
+            "eu is active. The standby us is ready."
+        );
+        assert_has(
+            &page,
+            &[
+                r#"<body data-health="good""#,
+                r#"<div class="flow good"><b>copying</b>"#,
+                "lag 78 records",
+                "The commits of groups at us are up to 1.2 s old.",
+            ],
+        );
+        assert_eq!(page.matches("<figure").count(), charts);
+
+        let shown = shown(&page);
+        for word in ["STOPPED", "source", "destination", "-to-"] {
+            assert!(!shown.contains(word), "{word} in {shown}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_age_that_only_the_standby_knows_is_not_green_and_names_its_host() {
+    let mut site = Site::healthy("eu");
+    site.copying["commit_age_seconds"] = Value::Null;
+
+    let page = site.open(&[]).await;
+    assert_has(
+        &page,
+        &[
+            r#"<body data-health="unsure""#,
+            "eu is active. Its records are copied to us.",
+            "truemirror at us measures it",
+            "truemirror at us runs on the host us-1.",
+        ],
+    );
+    assert!(!page.contains("<a href"), "{page}");
+}
+
+#[tokio::test]
+async fn only_a_web_address_becomes_the_link_to_the_other_site() {
+    let mut site = Site::healthy("eu");
+    site.copying["processes"] = json!([
+        { "page": "javascript:alert(1)" },
+        { "page": "https://us-2.invalid:9495/" },
+    ]);
+
+    assert_has(
+        &site.open(&[]).await,
+        &[r#"<a href="https://us-2.invalid:9495/">"#],
+    );
+}
+
+#[tokio::test]
+async fn the_arrow_has_the_colour_and_the_word_of_its_worst_partition() {
+    let counts = |failed: u8, under_repair: u8| {
+        let by_state = json!({ "FAILED": failed, "PAUSED": 1, "MIRRORING": 2 });
+        json!({ "by_state": by_state, "under_repair": under_repair })
+    };
+    for (partitions, tone, word) in [
+        (counts(2, 1), "bad", "1 FAILED"),
+        (counts(2, 2), "warn", "2 under repair"),
+        (counts(0, 0), "still", "1 PAUSED"),
+        (Value::Null, "unsure", "state unknown"),
+    ] {
+        let mut site = Site::healthy("eu");
+        site.copying["partitions"] = partitions;
+
+        let page = site.open(&[]).await;
+        assert_has(
+            &page,
+            &[&format!(r#"<div class="flow {tone}"><b>{word}</b>"#)],
+        );
+        assert!(!page.contains(r#"<body data-health="good""#), "{word}");
+    }
+}
+
+#[tokio::test]
+async fn the_headline_changes_with_the_failover() {
+    let mut before = Site::healthy("us");
+    before.copying["source"]["answers"] = json!(false);
+    before.copying["findings"] = json!([{
+        "severity": "obstacle",
+        "code": "cluster-silent",
+        "text": "eu does not answer",
+        "remedy": "fail over: truemirror failover --to us\nor wait",
+    }]);
+    let page = before.open(&[]).await;
+    assert_eq!(
+        text(&page, "news"),
+        "The active cluster eu does not answer."
+    );
+    assert_eq!(commands(&page), ["truemirror failover --to us"]);
+
+    let mut after = Site::healthy("eu");
+    after.copying["destination"]["answers"] = json!(false);
+    after.copying["last_command"] =
+        json!({ "kind": "failover", "to": "eu", "time": "2026-12-31T00:55:44Z" });
+    assert_has(
+        &after.open(&[]).await,
+        &[
+            "eu is active after the failover. The standby us does not answer.",
+            "The last failover to eu was at 2026-12-31T00:55:44Z.",
+            "<b>not copying</b>",
+        ],
+    );
+}
+
+#[tokio::test]
+async fn no_cluster_is_called_active_before_the_first_topic() {
+    let mut site = Site::healthy("eu");
+    site.copying["source"]["active_topics"] = json!(0);
+    site.idle["destination"]["active_topics"] = json!(0);
+
+    let page = site.open(&[]).await;
+    assert_eq!(text(&page, "news"), "No topic is copied yet.");
+    assert_eq!(shown(&page).matches("role unknown").count(), 2);
+    assert_has(&page, &[r#"<body data-health="unsure""#]);
+}
+
+#[tokio::test]
+async fn on_a_phone_the_healthy_partitions_are_one_line() {
+    let mut site = Site::healthy("us");
+    site.status.mirrors[0].partitions[3].state = PartitionState::Failed;
+
+    let page = site.open(&[PHONE]).await;
+    assert_has(
+        &page,
+        &["4 healthy partitions, lag 0 records", "<b>1 FAILED</b>"],
+    );
+    assert_eq!(page.matches(r#"data-label="Partition""#).count(), 1);
+}
