@@ -149,6 +149,21 @@ impl Connected {
         SurveyError::new(chain(error).to_string(), remedy)
     }
 
+    /// True if `error` refuses a creation only because a running process has created the topic
+    /// since the listing. False if the cluster hides the topic from us, or does not respond.
+    async fn has_just_created(&self, topic: &str, error: &AdminError) -> bool {
+        if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) {
+            return false;
+        }
+
+        let names = Topics::Named(vec![topic.into()]);
+        let Ok(metadata) = self.cluster.refresh(names).await else {
+            return false;
+        };
+        let topic = metadata.topics.get(topic);
+        topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    }
+
     /// Our rights on the cluster, a bit for each operation. Without an authorizer all bits are set.
     pub(crate) async fn rights(&self) -> Result<i32, SurveyError> {
         let cluster = describe_cluster(&self.any().await?, self.timeout).await;

@@ -12,7 +12,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
-use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::cluster::{Cluster, Metadata};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, Remedy, SurveyError};
@@ -130,16 +130,6 @@ pub(crate) async fn errors(
     (errors, configs)
 }
 
-/// False if the cluster hides the topic from us, or does not respond.
-async fn may_describe(destination: &Connected, topic: &str) -> bool {
-    let names = Topics::Named(vec![topic.into()]);
-    let Ok(metadata) = destination.cluster.refresh(names).await else {
-        return false;
-    };
-    let topic = metadata.topics.get(topic);
-    topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-}
-
 /// The topic that the first start of `run` would create, or the destination's refusal.
 pub(crate) async fn creation(
     state: &config::State,
@@ -161,10 +151,7 @@ pub(crate) async fn creation(
         return Ok(new);
     };
 
-    // A process can have created the topic since the listing.
-    if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS)
-        && may_describe(destination, name).await
-    {
+    if destination.has_just_created(name, &error).await {
         return Ok(new);
     }
 

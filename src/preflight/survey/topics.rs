@@ -417,6 +417,14 @@ async fn create(
             creation,
             creatable,
         },
+        Err(error) if connected.has_just_created(name, &error).await => TopicPlan::Create {
+            source,
+            creation,
+            creatable: Creatable {
+                replication_factor: None,
+                configs: BTreeMap::new(),
+            },
+        },
         Err(error) => {
             let remedy = creation_remedy(&error, connected, name);
             let refusal = SurveyError::new(chain(&error).to_string(), remedy);
@@ -428,7 +436,12 @@ async fn create(
 /// The remedy if the destination refuses to create a topic.
 fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> Remedy {
     match error.code() {
-        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+        // A topic that exists, but was not listed, is hidden from us.
+        Some(
+            ErrorCode::TOPIC_ALREADY_EXISTS
+            | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        ) => {
             let operations = [
                 "Create",
                 "Write",
