@@ -13,6 +13,7 @@ use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::offsets::OffsetKind;
@@ -236,7 +237,10 @@ fn failed_jobs(mirror: &MirrorView) -> Vec<Finding> {
         if let Some(error) = job.last_error {
             let (subject, done) = job.job.words();
             let text = format!("{subject} are not {done}: {error}");
-            findings.push(Finding::new(Severity::Task, Code::SyncFailed, text, REMEDY));
+            findings.push(Finding {
+                is_retried_by_switch: job.job == JobName::Groups,
+                ..Finding::new(Severity::Task, Code::SyncFailed, text, REMEDY)
+            });
         }
     }
     findings
@@ -308,12 +312,10 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
                 continue;
             }
 
-            let Finding {
-                code, text, remedy, ..
-            } = finding;
+            let Finding { code, text, .. } = finding;
             let is_first_of_its_text = current.insert(text.clone());
             if is_first_of_its_text && !logged.contains(text) {
-                warn!(mirror, code, "{text}; {remedy}");
+                warn!(mirror, code, "{}", finding.in_one_line());
             }
         }
     }

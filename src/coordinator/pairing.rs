@@ -87,6 +87,7 @@ impl Pairing {
                 state_topic: config.state.topic.as_str().into(),
                 source: source_name,
                 destination: destination_name,
+                is_one_file: config.other_site.is_some(),
             },
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter),
             here: here.clone(),
@@ -336,20 +337,23 @@ impl Pairing {
     pub fn start_step(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
         const THEN: &str = "and take the next command from truemirror status";
 
-        let link = self.link();
-        let cannot_read_its_source = if *mirror == self.names.mirror {
-            link == Link::Unreadable
+        let (names, link_without_source) = if *mirror == self.names.mirror {
+            (self.names.clone(), Link::Unreadable)
         } else {
-            link == Link::OtherCluster
+            (self.names.reversed(), Link::OtherCluster)
         };
-        if cannot_read_its_source {
-            return format!("let mirror {mirror} read the state topic of its source, {THEN}");
+        let Names {
+            pair: opposite,
+            source,
+            destination,
+            ..
+        } = &names;
+        if self.link() == link_without_source {
+            return format!(
+                "let truemirror at {destination} read the state topic of {source}, {THEN}"
+            );
         }
 
-        let Names {
-            mirror: own, pair, ..
-        } = &self.names;
-        let opposite = if mirror == own { pair } else { own };
         let is_in_turn = |name: &Arc<str>| {
             let record = self
                 .states_of(opposite)
@@ -357,7 +361,7 @@ impl Pairing {
             record.is_some_and(|record| record.is_unfinished() || record.claim.is_some())
         };
         if topics.iter().any(is_in_turn) {
-            return format!("wait until mirror {opposite} has ended its turn, {THEN}");
+            return format!("wait until the copy to {source} has ended, {THEN}");
         }
 
         let filter = self.recorded_filter(mirror);
@@ -365,7 +369,7 @@ impl Pairing {
         let refused: Vec<_> = topics.iter().filter(is_refused).cloned().collect();
         if !refused.is_empty() {
             let refused = refused.join(", ");
-            return format!("add {refused} to mirror.topics of mirror {mirror}, {THEN}");
+            return format!("add {refused} to mirror.topics at {destination}, {THEN}");
         }
 
         let topics = topics.join(",");

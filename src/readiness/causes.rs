@@ -6,7 +6,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::reasons::{Code, with_command};
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
@@ -19,6 +19,8 @@ use truemirror_wire::reason_text;
 pub(crate) enum UnreadyCause {
     /// A partition is FAILED, for a reason with this code.
     Failed(Option<String>),
+    /// The FAILED partitions wait for a repair that needs no operator.
+    Repairing,
     /// The pair does not know which topic is the original.
     Undecided,
     /// The original is deleted or replaced, and its copy is still there.
@@ -40,6 +42,8 @@ pub(crate) struct Problem {
     pub(crate) cause: UnreadyCause,
     /// The words about the first partition with this cause, if the cause is about partitions.
     pub(crate) detail: String,
+    /// The reason of that partition, if it is FAILED.
+    pub(crate) reason: Reason,
 }
 
 impl From<UnreadyCause> for Problem {
@@ -47,6 +51,7 @@ impl From<UnreadyCause> for Problem {
         Self {
             cause,
             detail: String::new(),
+            reason: Reason::default(),
         }
     }
 }
@@ -102,13 +107,9 @@ impl TopicFacts<'_> {
         }
 
         let failure = self.first_failure();
-        let reason = failure.map(|(_, value)| {
-            let text = value.error_message.as_deref();
-            reason_text::decode(text.unwrap_or("no reason is known"))
-        });
-        let owner_saw_new_source = reason
+        let owner_saw_new_source = failure
             .as_ref()
-            .is_some_and(|reason| reason.is(Code::SourceTopicRecreated));
+            .is_some_and(|failure| failure.reason.is(Code::SourceTopicRecreated));
         if owner_saw_new_source || self.source_has_other_topic() {
             return Some(UnreadyCause::SourceGone.into());
         }
@@ -123,14 +124,7 @@ impl TopicFacts<'_> {
             return Some(UnreadyCause::TooManyPartitions.into());
         }
 
-        if let Some(((key, _), reason)) = failure.zip(reason) {
-            let text = with_command(&reason.message(), self.mirror, self.name);
-            return Some(Problem {
-                cause: UnreadyCause::Failed(reason.code_name().map(str::to_owned)),
-                detail: format!("{} is FAILED: {text}", key.partition),
-            });
-        }
-        self.first_uncopied_partition()
+        failure.or_else(|| self.first_uncopied_partition())
     }
 
     fn key(&self, index: i32) -> MirrorPartition {
@@ -170,9 +164,35 @@ impl TopicFacts<'_> {
         counts.source > 0 && counts.source < counts.destination
     }
 
-    fn first_failure(&self) -> Option<(&MirrorPartition, &PartitionValue)> {
-        let mut partitions = self.partitions.range(self.key(0)..=self.key(i32::MAX));
-        partitions.find(|(_, value)| value.state == PartitionState::Failed)
+    /// A partition that needs an operator comes before those that only wait for the repair.
+    fn first_failure(&self) -> Option<Problem> {
+        let partitions = self.partitions.range(self.key(0)..=self.key(i32::MAX));
+        partitions
+            .filter(|(_, value)| value.state == PartitionState::Failed)
+            .map(|(key, value)| self.failure(key, value))
+            .min_by_key(|failure| failure.cause == UnreadyCause::Repairing)
+    }
+
+    fn failure(&self, key: &MirrorPartition, value: &PartitionValue) -> Problem {
+        let text = value.error_message.as_deref();
+        let reason = reason_text::decode(text.unwrap_or("no reason is known"));
+
+        // At the end of a repair, a partition has no different offset, and a reason without a code.
+        let is_repaired = reason.label.is_none()
+            && value
+                .divergence
+                .is_some_and(|divergence| divergence.offset < 0);
+        let cause = if is_repaired || reason.is_repaired_unaided() {
+            UnreadyCause::Repairing
+        } else {
+            UnreadyCause::Failed(reason.code_name().map(str::to_owned))
+        };
+
+        Problem {
+            cause,
+            detail: key.partition.to_string(),
+            reason: reason.with_command(self.mirror, self.name),
+        }
     }
 
     fn first_uncopied_partition(&self) -> Option<Problem> {
@@ -182,8 +202,11 @@ impl TopicFacts<'_> {
             let state = value.map(PartitionValue::shown_state).unwrap_or_default();
             let is_copied = self.record.is_some() && state == PartitionState::Mirroring;
             (!is_copied).then(|| Problem {
-                cause: UnreadyCause::NotCopied,
-                detail: format!("{}-{index} is {state}", self.name),
+                detail: match state {
+                    PartitionState::Unknown => format!("{}-{index} has not begun", self.name),
+                    _ => format!("{}-{index} is {state}", self.name),
+                },
+                ..UnreadyCause::NotCopied.into()
             })
         })
     }
@@ -238,6 +261,7 @@ mod tests {
         record: Option<TopicValue>,
         pair_record: Option<TopicValue>,
         states: Vec<PartitionState>,
+        reasons: [Option<&'static str>; 2],
         source: Option<Metadata>,
         destination: Option<Metadata>,
     }
@@ -248,6 +272,7 @@ mod tests {
             record: record(DesiredState::Mirroring, ORIGINAL),
             pair_record: None,
             states: vec![Mirroring, Mirroring],
+            reasons: [None; 2],
             source: listing(ORIGINAL, 2),
             destination: listing(COPY, 2),
         };
@@ -255,9 +280,11 @@ mod tests {
 
         let mirror = &"east".into();
         let name = &"orders".into();
-        let partitions = (0..).zip(case.states).map(|(index, state)| {
+        let states = case.states.into_iter().zip(case.reasons);
+        let partitions = (0..).zip(states).map(|(index, (state, reason))| {
             let value = PartitionValue {
                 state,
+                error_message: reason.map(Arc::from),
                 ..PartitionValue::default()
             };
             (MirrorPartition::new(mirror, name, index), value)
@@ -309,6 +336,28 @@ mod tests {
         ];
         for (row, (change, expected)) in cases.into_iter().enumerate() {
             assert_eq!(cause_after(change), expected, "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_repair_needs_no_operator_unless_a_partition_has_an_obstacle_or_a_writer() {
+        let failed = |code: &str| UnreadyCause::Failed(Some(code.to_owned()));
+
+        for (reason, expected) in [
+            ("[recreating] [records-differ] x", UnreadyCause::Repairing),
+            (
+                "[truncating] [destination-ahead] x",
+                UnreadyCause::Repairing,
+            ),
+            ("[recreating] [foreign-writer] x", failed("recreating")),
+            ("[repair-waits] [records-differ] x", failed("repair-waits")),
+            ("[records-differ] x", failed("records-differ")),
+        ] {
+            let cause = cause_after(|case| {
+                case.states = vec![Failed, Failed];
+                case.reasons = [Some("[awaits-repair] x"), Some(reason)];
+            });
+            assert_eq!(cause, Some(expected), "{reason}");
         }
     }
 

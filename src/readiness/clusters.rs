@@ -46,6 +46,8 @@ pub(crate) struct ClusterFacts<'c> {
     pub(crate) is_hindered: bool,
     /// All topics; `None` if they are unknown.
     pub(crate) listing: Option<Arc<Metadata>>,
+    /// Those of the rescue topics in the request that the cluster does not have.
+    pub(crate) deleted_rescue_topics: Vec<String>,
     /// The processes of truemirror at this cluster; `None` if they are unknown.
     pub(crate) members: Option<Vec<DescribedMember>>,
     pub(crate) access: Result<Access, String>,
@@ -57,6 +59,7 @@ impl<'c> ClusterFacts<'c> {
         cluster: &'c Cluster,
         name: &'c str,
         group: Option<&Arc<str>>,
+        rescue_topics: Vec<Arc<str>>,
         depth: Depth,
         time_limit: Duration,
     ) -> Self {
@@ -68,13 +71,14 @@ impl<'c> ClusterFacts<'c> {
             answer: None,
             is_hindered: false,
             listing: None,
+            deleted_rescue_topics: Vec::new(),
             members: None,
             access: Err(no_response()),
         };
 
         let topics = match depth {
             Depth::Names => return facts,
-            Depth::Contact => Topics::Named(Vec::new()),
+            Depth::Contact => Topics::Named(rescue_topics.clone()),
             Depth::Findings | Depth::Lag => Topics::All,
         };
         let asked_at = Instant::now();
@@ -94,6 +98,11 @@ impl<'c> ClusterFacts<'c> {
         let Ok(listing) = listing else {
             return facts;
         };
+
+        let deleted = rescue_topics
+            .iter()
+            .filter(|name| listing.id_of(name).is_none());
+        facts.deleted_rescue_topics = deleted.map(ToString::to_string).collect();
 
         let reading_members = async {
             if let Some(group) = group {

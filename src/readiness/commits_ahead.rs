@@ -41,13 +41,16 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "the commits of groups at {} have not waited for the copy of {}, so after a failover \
-             an application that writes there can skip work",
+            "the commits of groups at {} have not waited for the copy of {}\n\
+             after a failover, an application that writes there can skip work",
             self.destination.name,
             in_words(&topics)
         );
-        let remedy = "let the copy catch up; truemirror describe shows why it is behind. Commits \
-                      wait for at most max_wait in [mirror.groups]";
+        let remedy = format!(
+            "let the copy catch up: commits wait for at most max_wait in [mirror.groups]\n\
+             see why it is behind: {}",
+            self.describe_command()
+        );
         Some(Finding::new(Severity::Note, Code::CommitsAhead, text, remedy).about(topics))
     }
 
@@ -57,15 +60,15 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "groups at {} can have committed input whose results are missing from {}, so an \
-             application that writes there can skip work",
+            "groups at {} can have committed input whose results are missing from {}\n\
+             an application that writes there can skip work",
             self.destination.name,
             in_words(&topics)
         );
         let remedy = format!(
             "before it starts, move its group in front of that input with \
-             kafka-consumer-groups.sh --reset-offsets; then run {}",
-            self.command("recover", &topics)
+             kafka-consumer-groups.sh --reset-offsets\n{}",
+            self.dismissal(&topics)
         );
         Some(Finding::new(Severity::Task, Code::CommitsAhead, text, remedy).about(topics))
     }

@@ -2,19 +2,16 @@
 //! cluster has.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use truemirror_coordinator::Earlier;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::clusters::{ClusterFacts, TopicEnds};
+use crate::last_command::utc_time;
 use crate::view::MirrorView;
 use crate::words::{for_command, in_words};
 use crate::{Finding, Severity};
-
-/// The end of the year 9999. RFC 3339 has no later time.
-const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 impl MirrorView<'_> {
     /// A conflict is about both mirrors, so only the verdict on the mirror of this site has it.
@@ -45,22 +42,23 @@ impl MirrorView<'_> {
         sites.sort();
 
         let text = format!(
-            "both clusters have taken over {} without knowing of each other, so both stay \
-             writable and neither is copied. {}",
+            "both clusters have taken over {} without knowing of each other\n\
+             both stay writable, and nothing is copied\n{}",
             in_words(&topics),
-            sites.join(". ")
+            sites.join("\n")
         );
         let mut clusters = [self.source, self.destination].into_iter();
         let remedy = match clusters.find(|cluster| cluster.listing.is_none()) {
             // A start is refused until both clusters answer.
             Some(silent) => format!(
-                "move all clients to one cluster. When {} answers again, truemirror status names \
-                 the command that keeps this cluster",
+                "move all clients to one cluster\n\
+                 when {} answers again, get the command that keeps this cluster: truemirror status",
                 silent.name
             ),
             None => pairing
                 .names
-                .choice(|mirror| pairing.start_step(mirror, for_command(&topics))),
+                .choice(|mirror| pairing.start_step(mirror, for_command(&topics)))
+                .join("\n"),
         };
         Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
     }
@@ -115,8 +113,7 @@ fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
         return "no command is recorded".to_owned();
     };
 
-    let since_1970 = Duration::from_millis(last.time_ms.unsigned_abs()).min(LATEST_TIME);
-    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + since_1970);
+    let time = utc_time(last.time_ms);
     match last.cause {
         PromotionCause::Switch => format!("switch at {time}"),
         PromotionCause::Failover => format!("failover at {time}"),

@@ -10,15 +10,19 @@ mod clusters;
 mod commits_ahead;
 mod conflict;
 mod failover_loss;
+mod failures;
 mod first_copy;
 mod foreign_writes;
 mod hidden_topics;
+mod last_command;
 mod late_start;
 pub mod loss;
 mod mirror;
 mod newest_states;
+mod partition_counts;
 mod probes;
 mod processes;
+mod rescue_topics;
 mod rights;
 mod selected;
 mod shortfall;
@@ -36,20 +40,24 @@ use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Handle, Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use self::clusters::ClusterFacts;
 use self::mirror::Inspection;
 use self::newest_states::add_unread_states;
+pub use self::partition_counts::PartitionCounts;
 pub use self::processes::{blocked_command, blocked_stop};
 pub use self::selected::SwitchVerdict;
-pub use self::verdict::{ClusterState, Finding, LossReport, Process, Report, Severity, Verdict};
+pub use self::verdict::{
+    ClusterState, CommandKind, Finding, LastCommand, LossReport, Process, Report, Severity, Verdict,
+};
 use self::view::MirrorView;
 
 /// How much an inspection asks the clusters. Each depth includes the earlier ones.
@@ -98,7 +106,9 @@ pub struct Inspector {
     /// The Kafka group of truemirror's processes.
     group: Arc<str>,
     state_topic: String,
-    cluster_names: BySide<String>,
+    pub cluster_names: BySide<String>,
+    /// Whether both sites fence their standby; `None` if the other site has a file of its own.
+    fences_standby: Option<bool>,
     clusters: BySide<Cluster>,
     states: ReadModel,
     /// The same state topic, if a process follows it.
@@ -131,6 +141,10 @@ impl Inspector {
             mirror: mirror.clone(),
             group: config.group.id.as_str().into(),
             state_topic: config.state.topic.clone(),
+            fences_standby: config
+                .other_site
+                .is_some()
+                .then(|| mirror.policy.fence_standby || mirror.read_only == ReadOnlyPolicy::Acl),
             cluster_names: config.cluster_names(mirror),
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
@@ -179,6 +193,12 @@ impl Inspector {
         directions.retain(|name, _| {
             !facts.source.lacks_topic(name) || !facts.destination.lacks_topic(name)
         });
+        if let Some((pairing, plan)) = pairing.zip(plan)
+            && pairing.names.is_one_file
+            && plan.link == Link::NeverRan
+        {
+            direct_first_topics(&mut directions, plan, &facts);
+        }
         let topics_at = |direction: Direction| -> BTreeSet<Arc<str>> {
             let topics = directions
                 .iter()
@@ -231,6 +251,7 @@ impl Inspector {
                 &self.clusters[side],
                 &self.cluster_names[side],
                 group,
+                self.rescue_topics_to_find(side, depth),
                 depth,
                 time_limit,
             )
@@ -247,7 +268,11 @@ impl Inspector {
     }
 
     /// The cluster that clients use for each topic. Without a pair, only a stop moves them.
-    fn directions(&self, mirror: &Arc<str>, plan: Option<&Plan>) -> BTreeMap<Arc<str>, Direction> {
+    pub fn directions(
+        &self,
+        mirror: &Arc<str>,
+        plan: Option<&Plan>,
+    ) -> BTreeMap<Arc<str>, Direction> {
         if let Some(plan) = plan {
             let topics = plan.topics.iter();
             return topics
@@ -260,6 +285,26 @@ impl Inspector {
                 DesiredState::Stopped => Some(Direction::Destination),
                 DesiredState::Mirroring | DesiredState::Paused => Some(Direction::Source),
             })
+    }
+}
+
+/// Before its first copy no record gives a topic its direction. The file of a pair names the active
+/// cluster, so the site that starts first must not take itself for the standby.
+fn direct_first_topics(
+    directions: &mut BTreeMap<Arc<str>, Direction>,
+    plan: &Plan,
+    facts: &BySide<ClusterFacts<'_>>,
+) {
+    let standby = match plan.new_topics {
+        Direction::Source => &facts.destination,
+        Direction::Destination => &facts.source,
+        Direction::Conflict | Direction::Open => return,
+    };
+
+    for (name, direction) in directions {
+        if *direction == Direction::Open && standby.lacks_topic(name) {
+            *direction = plan.new_topics;
+        }
     }
 }
 

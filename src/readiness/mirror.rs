@@ -19,9 +19,6 @@ use crate::view::MirrorView;
 use crate::words::in_words;
 use crate::{ClusterState, Depth, Finding, Verdict};
 
-const ACCEPT_NEW_CLUSTER: &str =
-    "if the cluster was built anew, fail its topics over first, and then set its cluster_id";
-
 /// A verdict before the doubts that concern both mirrors of a pair.
 pub(crate) struct Inspection {
     pub(crate) verdict: Verdict,
@@ -34,9 +31,11 @@ impl MirrorView<'_> {
     pub(crate) async fn inspect(&self, depth: Depth) -> Inspection {
         let state = |cluster: &ClusterFacts<'_>, active: &BTreeSet<Arc<str>>| ClusterState {
             name: cluster.name.to_owned(),
+            bootstrap_servers: cluster.cluster.options().bootstrap_servers.clone(),
             answers: cluster.answer.as_ref().map(Result::is_ok),
             is_hindered: cluster.is_hindered,
             active_topics: active.len() + self.conflicts.len(),
+            deleted_rescue_topics: cluster.deleted_rescue_topics.clone(),
         };
         let mut verdict = Verdict {
             mirror: self.mirror.to_string(),
@@ -44,7 +43,10 @@ impl MirrorView<'_> {
             is_local: self.is_local,
             source: state(self.source, self.active_at_source),
             destination: state(self.destination, self.active_at_destination),
+            copies_commits: self.is_local.then_some(self.inspector.mirror.groups.sync),
             processes: self.processes(),
+            fences_source: self.fences_source(),
+            last_command: self.last_command(),
             ..Verdict::default()
         };
         if depth < Depth::Findings {
@@ -73,10 +75,20 @@ impl MirrorView<'_> {
                 .await
         };
 
+        replace_futile_waits(&mut findings);
         verdict.findings = findings;
         Inspection {
             verdict,
             loss: if depth == Depth::Lag { loss } else { None },
+        }
+    }
+
+    fn fences_source(&self) -> Option<bool> {
+        let has_authorizer = self.source.access.as_ref().ok()?.acls.is_some();
+        if has_authorizer {
+            self.inspector.fences_standby
+        } else {
+            Some(false)
         }
     }
 
@@ -110,7 +122,7 @@ impl MirrorView<'_> {
         let mut findings = Vec::new();
         if let Some(text) = self.other_source() {
             let id = self.source.cluster.cluster_id().unwrap_or_default();
-            let remedy = format!("{ACCEPT_NEW_CLUSTER} = \"{id}\"");
+            let remedy = format!("{} = \"{id}\"", accept_new_cluster(self.source.name));
             findings.push(Finding::new(
                 Obstacle,
                 Code::OtherSourceCluster,
@@ -120,14 +132,18 @@ impl MirrorView<'_> {
         }
 
         let source = self.source.name;
-        let remedy = format!(
-            "bring {source} back, or move the clients without its last records: truemirror \
-             failover {}",
-            verdict.flags_for_all()
-        );
+        let destination = self.destination.name;
+        let remedy = if self.destination.listing.is_some() {
+            format!(
+                "bring {source} back, or fail over without its newest records: truemirror \
+                 failover {}",
+                verdict.flags_for_all()
+            )
+        } else {
+            format!("bring {source} back")
+        };
         findings.extend(self.unanswered(self.source, remedy));
 
-        let destination = self.destination.name;
         let remedy =
             format!("bring {destination} back; until then the clients of {source} have no standby");
         findings.extend(self.unanswered(self.destination, remedy));
@@ -143,19 +159,23 @@ impl MirrorView<'_> {
 
         if facts.cluster.is_replaced() {
             let text = format!("another cluster answers in place of {name}: {error}");
-            let finding =
-                Finding::new(Obstacle, Code::OtherSourceCluster, text, ACCEPT_NEW_CLUSTER);
+            let finding = Finding::new(
+                Obstacle,
+                Code::OtherSourceCluster,
+                text,
+                accept_new_cluster(name),
+            );
             return self.is_local.then_some(finding);
         }
 
         let (text, remedy) = if facts.is_hindered {
-            let text = format!("{name} is alive, but truemirror cannot use it: {error}");
+            let text = format!("{name} is alive, but truemirror cannot use it\n{error}");
             (
                 text,
-                "remove this cause; truemirror check tests the login".to_owned(),
+                "remove this cause, then test the login: truemirror check".to_owned(),
             )
         } else {
-            (format!("{name} does not answer: {error}"), remedy)
+            (format!("{name} does not answer\n{error}"), remedy)
         };
         let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
         self.leads().then_some(finding)
@@ -169,7 +189,10 @@ impl MirrorView<'_> {
         let mut findings = Vec::new();
 
         let link = pairing.link();
-        if let Some((text, remedy)) = pairing.names.fault(link) {
+        // The verdict on the pair says that no process runs there, with the same remedy.
+        let is_not_started =
+            link == Link::NeverRan && self.source.members.as_ref().is_none_or(Vec::is_empty);
+        if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
             // Without the other state topic, the clients can have moved to the source unnoticed.
             let may_have_moved = link == Link::Unreadable && !self.leads();
             let severity = if may_have_moved { Obstacle } else { Task };
@@ -179,8 +202,8 @@ impl MirrorView<'_> {
         let both_have_clients =
             !self.active_at_source.is_empty() && !self.active_at_destination.is_empty();
         if both_have_clients && self.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
-            let text = "both clusters have had clients since the first start, so neither mirror \
-                        copies quotas and configs of groups";
+            let text = "both clusters have had clients since the first start, so quotas and \
+                        configs of groups are not copied";
             let remedy = "change them at both clusters, until a switch of all topics names the \
                           active cluster";
             findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
@@ -188,11 +211,12 @@ impl MirrorView<'_> {
 
         let policy = self.inspector.mirror.policy.on_divergence;
         if link == Link::Mutual && policy == OnDivergence::Fail {
-            let text = format!(
-                "mirror {} does not repair {} after an unplanned failover",
-                self.mirror, self.destination.name
+            let site = self.destination.name;
+            let text =
+                format!("truemirror does not repair {site} when it returns after a failover");
+            let remedy = format!(
+                "set on_divergence = \"recreate\" or \"truncate\" in the mirror.policy of {site}"
             );
-            let remedy = "set on_divergence = \"recreate\" or \"truncate\" in its [mirror.policy]";
             findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
         }
         findings
@@ -200,7 +224,7 @@ impl MirrorView<'_> {
 
     fn running_switch(&self) -> Option<Finding> {
         let text = self.states.switch(self.mirror)?.words()?;
-        let remedy = "wait for its end, and start no client at the destination before";
+        let remedy = self.await_move();
         Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
     }
 
@@ -225,7 +249,7 @@ impl MirrorView<'_> {
         };
 
         findings.extend(self.foreign_write_findings(&progress.ends).await);
-        findings.extend(first_copy_finding(&progress, first_ends));
+        findings.extend(self.first_copy_finding(&progress, first_ends));
         findings.extend(self.rights_findings(&moving).await);
         findings.extend(self.task_findings().await);
         findings.extend(self.late_start_finding(&moving).await);
@@ -242,29 +266,55 @@ impl MirrorView<'_> {
         if self.source.listing.is_some() {
             verdict.copied = Some(progress.copied());
         }
+        verdict.partitions = self.count_partitions(&verdict.topics);
         let loss = self.loss(&moving, &logs).await;
         Some(left_out.into_iter().chain([loss]).sum())
     }
+
+    fn first_copy_finding(
+        &self,
+        progress: &CopyProgress<'_>,
+        first_ends: TopicEnds,
+    ) -> Option<Finding> {
+        let mut topics = Vec::new();
+        let mut missing = 0_i64;
+        for (topic, ends) in first_ends {
+            let rest = progress.rest_of_first_copy(&topic, &ends);
+            if rest > 0 {
+                missing = missing.saturating_add(rest);
+                topics.push(topic);
+            }
+        }
+        if topics.is_empty() {
+            return None;
+        }
+
+        let text = format!(
+            "the first copy of {} still lacks {missing} offsets, and a failover now can lose their \
+             records",
+            in_words(&topics)
+        );
+        let remedy = format!("wait, and watch the copy: {}", self.describe_command());
+        Some(Finding::new(Wait, Code::FirstCopy, text, remedy).about(topics))
+    }
 }
 
-fn first_copy_finding(progress: &CopyProgress<'_>, first_ends: TopicEnds) -> Option<Finding> {
-    let mut topics = Vec::new();
-    let mut missing = 0_i64;
-    for (topic, ends) in first_ends {
-        let rest = progress.rest_of_first_copy(&topic, &ends);
-        if rest > 0 {
-            missing = missing.saturating_add(rest);
-            topics.push(topic);
+fn accept_new_cluster(name: &str) -> String {
+    format!("if {name} was built anew, fail its topics over first, and then set its cluster_id")
+}
+
+/// Without a process no wait ends, so these findings get the remedy that starts one.
+fn replace_futile_waits(findings: &mut [Finding]) {
+    const ENDED_BY_PROCESS: [Code; 3] = [Code::NotCopied, Code::FirstCopy, Code::TopicEnded];
+
+    let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
+        return;
+    };
+    let start = no_process.remedy.clone();
+
+    for finding in findings {
+        if ENDED_BY_PROCESS.into_iter().any(|code| finding.is(code)) {
+            finding.remedy.clone_from(&start);
         }
     }
-    if topics.is_empty() {
-        return None;
-    }
-
-    let text = format!(
-        "the first copy of {} still lacks {missing} offsets, and a stop now can lose their records",
-        in_words(&topics)
-    );
-    let remedy = "wait for the copy; truemirror describe shows its progress";
-    Some(Finding::new(Wait, Code::FirstCopy, text, remedy).about(topics))
 }

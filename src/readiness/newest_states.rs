@@ -14,7 +14,7 @@ use crate::{Finding, Inspector, Severity, Verdict};
 /// The longest wait for the records of a state topic.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-const REMEDY: &str = "wait; if this lasts, run truemirror check on the host of the process";
+const REMEDY: &str = "wait; if this lasts, run on the host of the process: truemirror check";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

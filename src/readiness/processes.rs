@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use truemirror_domain::assign::offers::{Duty, Offer, Offers, Target};
 use truemirror_domain::assign::paths::{blocked_listeners, unreached_owner};
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_kafka::membership::Identity;
@@ -27,7 +28,7 @@ fn process_in_words(members: &[Identity], id: &str) -> String {
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
-        "{} cannot reach the listener of {}, so the stop could not end. Repeat the command when \
+        "{} cannot reach the listener of {}, so the command could not end. Repeat it when \
          the processes have moved their work, within a minute; or {OPEN_PORT}",
         process_in_words(members, from),
         process_in_words(members, to)
@@ -67,6 +68,8 @@ impl MirrorView<'_> {
                 id: member.identity.sidecar_id.to_string(),
                 host: member.host.clone(),
                 listener: member.identity.advertised.to_string(),
+                host_name: member.page.as_ref().map(|page| page.host_name.to_string()),
+                page: member.page.as_ref().map(|page| page.url.to_string()),
             });
         Some(processes.collect())
     }
@@ -78,8 +81,38 @@ impl MirrorView<'_> {
         }
     }
 
+    /// True if it is known that no process has the mirror.
+    pub(crate) fn has_no_process(&self) -> bool {
+        if let Some(processes) = self.processes() {
+            return processes.is_empty();
+        }
+
+        // A new cluster has no group coordinator yet, but a process would have recorded its mirror.
+        let inspector = self.inspector;
+        match &inspector.pairing {
+            Some(pairing) if !self.is_local => {
+                self.destination.listing.is_some() && pairing.link() == Link::NeverRan
+            }
+            Some(_) | None => {
+                inspector.process_states.is_none()
+                    && self.destination.lacks_topic(&inspector.state_topic)
+            }
+        }
+    }
+
+    /// Says how to start the processes of the mirror.
+    pub(crate) fn run_step(&self) -> String {
+        match self.pairing {
+            Some(pairing) => pairing.names.run_step(),
+            None => format!(
+                "start it on a host at {}, with mirror {} and group.id {}: truemirror run",
+                self.destination.name, self.mirror, self.inspector.group
+            ),
+        }
+    }
+
     fn no_process(&self) -> Option<Finding> {
-        if !self.processes()?.is_empty() {
+        if !self.has_no_process() {
             return None;
         }
         let (severity, effect) = if self.leads() {
@@ -90,13 +123,9 @@ impl MirrorView<'_> {
             return None;
         };
 
-        let mirror = self.mirror;
-        let group = &self.inspector.group;
-        let destination = self.destination.name;
-        let text = format!(
-            "no process of mirror {mirror} runs in group {group} at {destination}, so {effect}"
-        );
-        let remedy = format!("start truemirror beside {destination}, with this group.id");
+        let site = self.destination.name;
+        let text = format!("truemirror does not run at {site}, so {effect}");
+        let remedy = self.run_step();
         Some(Finding::new(severity, Code::NoProcess, text, remedy))
     }
 
@@ -151,7 +180,7 @@ impl MirrorNetwork<'_> {
                 } else if let Some(broker) = self.broker_in_words(target) {
                     let offers_mirror = offer.mirrors.contains_key(self.mirror);
                     let severity = if offers_mirror { Wait } else { Task };
-                    let remedy = "run truemirror check on that host";
+                    let remedy = "find the cause on that host: truemirror check";
                     findings.push(broken_path(severity, &process, &broker, remedy));
                 }
             }

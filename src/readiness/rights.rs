@@ -20,7 +20,7 @@ use crate::clusters::{Access, ClusterFacts};
 use crate::view::MirrorView;
 use crate::words::{TOPICS_IN_COMMAND, in_words};
 
-const ON_PURPOSE: &str = "If that is on purpose, add the principal to \
+const ON_PURPOSE: &str = "if that is on purpose, add the principal to \
                           mirror.acls.ignore_principals, or switch with --ignore-rights";
 
 impl MirrorView<'_> {
@@ -256,8 +256,8 @@ impl MirrorView<'_> {
             .tools()
             .allow_writes_to_each(&fenced);
         Some(format!(
-            "no mirror knows the ACL that denies Write to all users. {ON_PURPOSE}; else remove it: \
-             {command}"
+            "no mirror knows the ACL that denies Write to all users; remove it: {command}\n\
+             {ON_PURPOSE}"
         ))
     }
 
@@ -311,8 +311,8 @@ impl MirrorView<'_> {
         }
 
         let remedy = format!(
-            "copy the ACLs with include = [\"*\"] in [mirror.acls], or grant each, first: \
-             {grant}; remove an ACL that denies it. {ON_PURPOSE}"
+            "remove any ACL that denies a right, and copy the ACLs with include = [\"*\"] in \
+             [mirror.acls]\nor grant each right, first: {grant}\n{ON_PURPOSE}"
         );
         Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
     }
@@ -356,7 +356,8 @@ impl MirrorView<'_> {
             "{destination} lacks the SCRAM credentials of {}",
             abridged(&users, 5)
         );
-        let remedy = format!("create the users; truemirror plan prints the commands. {ON_PURPOSE}");
+        let remedy =
+            format!("create the users with the commands from: truemirror plan\n{ON_PURPOSE}");
         Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&gap.topics)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::stop::StopResult;
 
@@ -16,18 +17,20 @@ use crate::words::in_words;
 impl MirrorView<'_> {
     pub(crate) fn running_stop(&self) -> Option<Finding> {
         let topics: Vec<_> = self.states.running_stops(self.mirror).into_keys().collect();
-        if topics.is_empty() {
-            return None;
-        }
-
         let text = format!(
-            "the stop of {} has not ended, so it is unknown which records stay at {}",
+            "the {} of {} has not ended, so it is unknown which records stay at {}",
+            self.kind_of_move(topics.first()?).name(),
             in_words(&topics),
             self.source.name
         );
-        let destination = self.destination.name;
-        let remedy = format!("wait for its end, and start no client at {destination} before");
+        let remedy = self.await_move();
         Some(Finding::new(Severity::Task, Code::StopRuns, text, remedy).about(topics))
+    }
+
+    /// The remedy while a switch or a failover runs.
+    pub(crate) fn await_move(&self) -> String {
+        let destination = self.destination.name;
+        format!("wait for its end, and start no client at {destination} before")
     }
 
     /// `covered` has the topics whose missing records another task names.
@@ -42,22 +45,40 @@ impl MirrorView<'_> {
 
         let loss: Loss = results.values().map(StopResult::loss).sum();
         let counts = results.values().map(StopResult::open_transactions);
+        let records = loss.in_words(BySide {
+            source: self.source.name,
+            destination: self.destination.name,
+        });
         let left = match (loss == Loss::NONE, counts.fold(0, i32::saturating_add)) {
-            (_, 0) => loss.to_string(),
+            (_, 0) => records,
             (true, _) => "the records of open transactions".to_owned(),
-            (false, _) => format!("{loss} and the records of open transactions"),
+            (false, _) => format!("{records} and the records of open transactions"),
         };
 
         let topics: Vec<_> = results.into_keys().collect();
         let source = self.source.name;
+        let is_certain = loss.records().least > 0;
+        let lacks = if is_certain { "lacks" } else { "can lack" };
         let text = format!(
-            "the stop of {} has left {left} at {source}",
-            in_words(&topics)
+            "{} {lacks} records of {} that only {source} has\nthe {} has left {left}",
+            self.destination.name,
+            in_words(&topics),
+            self.kind_of_move(topics.first()?).name()
         );
-        let remedy = format!(
-            "keep the records at {source} until the owners of the topics know of them; then run {}",
-            self.command("recover", &topics)
-        );
+
+        // The repair of a pair ends this task, unless records are known to be missing.
+        let remedy = if self.pairing.is_some() && !is_certain {
+            format!(
+                "keep the data of {source}. This task ends when its repair has saved these records \
+                 in rescue topics\nto give them up, tell the owners of the topics, {}",
+                self.dismissal(&topics)
+            )
+        } else {
+            format!(
+                "keep the records at {source} until the owners of the topics know of them\n{}",
+                self.dismissal(&topics)
+            )
+        };
         Some(Finding::new(Severity::Task, Code::Shortfall, text, remedy).about(topics))
     }
 

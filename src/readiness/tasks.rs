@@ -1,24 +1,17 @@
-//! The findings that last until an operator has dealt with them: lost, late and rescued records,
-//! and fences that are gone.
+//! The findings that last until an operator has dealt with them: lost and late records, and fences
+//! that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::slice::from_ref;
 use std::sync::Arc;
 
-use tokio::time::timeout;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::applications::application_of;
-use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
-use truemirror_rescue::replay::{Journal, Reach, Site};
 
 use crate::Finding;
 use crate::Severity::Task;
-use crate::first_copy::sum_of_ends;
 use crate::view::MirrorView;
 use crate::words::in_words;
 
@@ -52,7 +45,7 @@ impl MirrorView<'_> {
         let topics: Vec<_> = texts.keys().cloned().collect();
 
         let text = format!("{}: {first_text}", in_words(&topics));
-        let remedy = format!("{remedy}; then run {}", self.command("recover", &topics));
+        let remedy = format!("{remedy}\n{}", self.dismissal(&topics));
         Some(Finding::new(Task, code, text, remedy).about(topics))
     }
 
@@ -83,16 +76,19 @@ impl MirrorView<'_> {
 
     fn writes_after_stop(&self, records: &TopicRecords) -> Option<Finding> {
         let texts = records.iter().filter_map(|(name, record)| {
-            Some((Arc::clone(name), record.late_writes()?.to_string()))
+            let writes = record.late_writes()?;
+            let text = writes.in_words(self.source.name, self.kind_of_move(name).name());
+            Some((Arc::clone(name), text))
         });
-        let remedy = format!("move the producers away from {}", self.source.name);
+        let remedy = format!("move the producers to {}", self.destination.name);
         self.task(Code::WritesAfterStop, texts.collect(), &remedy)
     }
 
     fn missing_records(&self) -> Option<Finding> {
         let partitions = self.states.partitions_of(self.mirror).into_iter();
-        let texts = partitions
-            .filter_map(|(key, value)| Some((key.partition.topic, value.doubts.words()?)));
+        let texts = partitions.filter_map(|(key, value)| {
+            Some((key.partition.topic, value.doubts.facts(self.source.name)?))
+        });
         let remedy = "tell the owners of the topic";
         self.task(Code::RecordsMissing, texts.collect(), remedy)
     }
@@ -104,82 +100,6 @@ impl MirrorView<'_> {
         let text = "somebody has removed the write fence of the standby";
         let texts = topics.into_iter().map(|name| (name, text.to_owned()));
         self.task(Code::FenceRemoved, texts.collect(), KEEP_FENCE)
-    }
-
-    async fn rescue_topics(
-        &self,
-        records: &TopicRecords,
-        acknowledged: &BTreeSet<Arc<str>>,
-    ) -> Vec<Finding> {
-        let listing = self.destination.listing.iter();
-        let mut rescued_topics = BTreeMap::new();
-        for name in listing.flat_map(|listing| listing.topics.keys()) {
-            if let Some(topic) = rescued_topic(name, records.keys())
-                && (records.contains_key(topic) || self.inspector.selector.selects_name(topic))
-                && !acknowledged.contains(name)
-            {
-                rescued_topics.insert(Arc::clone(name), topic);
-            }
-        }
-        if rescued_topics.is_empty() {
-            return Vec::new();
-        }
-
-        let names: Vec<_> = rescued_topics.keys().cloned().collect();
-        let (all_ends, journal) =
-            tokio::join!(self.destination.high_watermarks(&names), self.replays());
-
-        let mut findings = Vec::new();
-        for (name, topic) in rescued_topics {
-            let topic_id = self.destination.topic_id(&name).unwrap_or_default();
-            if let Some(count) = all_ends.get(&name).map(sum_of_ends)
-                && !journal.is_complete(&name, topic_id, count)
-            {
-                findings.push(self.rescue_task(&name, topic, count));
-            }
-        }
-        findings
-    }
-
-    /// The journals of both clusters. If one cannot be read, the tasks of its replays stay.
-    async fn replays(&self) -> Journal {
-        let mut journal = Journal::default();
-        for facts in [self.source, self.destination] {
-            if facts.topic_id(JOURNAL_TOPIC).is_some() {
-                let site = Site {
-                    name: facts.name.into(),
-                    cluster: facts.cluster.clone(),
-                };
-                let reading = journal.read_at(&site, Reach::Decided);
-                timeout(facts.time_limit, reading).await.ok();
-            }
-        }
-        journal
-    }
-
-    fn rescue_task(&self, name: &Arc<str>, topic: &str, count: i64) -> Finding {
-        let source = self.source.name;
-        let destination = self.destination.name;
-        let noun = if count == 1 { "record" } else { "records" };
-        let text = format!(
-            "rescue topic {name} at {destination} has {count} {noun} that {source} never got"
-        );
-
-        let dismiss = format!(
-            "delete the topic, or run {}",
-            self.command("recover", from_ref(name))
-        );
-        let remedy = match application_of(topic) {
-            Some(application) => {
-                let cause = LeftOut::Internal(application);
-                format!("do not send them again: {cause}; {dismiss}")
-            }
-            None => {
-                let replay = self.command("replay", &[topic.into()]);
-                format!("send them again with {replay}; if they are not needed, {dismiss}")
-            }
-        };
-        Finding::new(Task, Code::RescueTopic, text, remedy)
     }
 }
 
@@ -193,8 +113,7 @@ fn incomplete_copy_text(
     let pair_copies_it = pair_record.is_some_and(|record| !record.was_with_clients());
     (missing > 0 && !pair_copies_it).then(|| {
         format!(
-            "the stop came before the end of the first copy, so {missing} offsets of {topic} are \
-             missing"
+            "the failover came during the first copy, so {missing} offsets of {topic} are missing"
         )
     })
 }
@@ -210,8 +129,7 @@ mod tests {
             restored_configs: vec![("retention.bytes".into(), None)],
             ..TopicValue::default()
         };
-        let text =
-            "the stop came before the end of the first copy, so 4 offsets of orders are missing";
+        let text = "the failover came during the first copy, so 4 offsets of orders are missing";
 
         let cases = [
             (0, None, None),

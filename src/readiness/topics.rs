@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::TopicSelector;
-use truemirror_domain::failback::planner::{Plan, WaitCause};
+use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::NoteKind;
@@ -21,20 +21,12 @@ use crate::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
 use crate::view::MirrorView;
 use crate::words::{for_command, in_command, in_words};
 
-/// The reasons of a FAILED partition that truemirror repairs.
-const REPAIRS: [Code; 4] = [
-    Code::Recreating,
-    Code::Truncating,
-    Code::AwaitsRepair,
-    Code::RepairWaits,
-];
-
 type TopicNames = BTreeSet<Arc<str>>;
 
 /// The topics that share a cause.
 struct AffectedTopics {
-    /// The detail of the first topic.
-    detail: String,
+    /// The problem of the first topic.
+    first: Problem,
     topics: Vec<Arc<str>>,
 }
 
@@ -47,9 +39,9 @@ impl Problems {
     fn add(&mut self, topic: &Arc<str>, problem: Problem) {
         let affected = self
             .by_cause
-            .entry(problem.cause)
+            .entry(problem.cause.clone())
             .or_insert_with(|| AffectedTopics {
-                detail: problem.detail,
+                first: problem,
                 topics: Vec::new(),
             });
         affected.topics.push(Arc::clone(topic));
@@ -87,8 +79,8 @@ impl MirrorView<'_> {
         }
         moving.retain(|name| !self.source.lacks_topic(name));
 
-        let findings = problems.by_cause.into_iter().map(|(cause, affected)| {
-            let finding = self.topic_finding(&cause, &affected.detail, &affected.topics);
+        let findings = problems.by_cause.into_values().map(|affected| {
+            let finding = self.topic_finding(&affected.first, &affected.topics);
             finding.about(affected.topics)
         });
         (findings.chain(hidden.findings).collect(), moving)
@@ -141,11 +133,14 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "only mirror {} selects {}, so this site does not check them",
-            self.mirror,
+            "only truemirror at {} selects {}, so this site does not check them",
+            self.destination.name,
             in_words(&topics)
         );
-        let remedy = format!("run truemirror status beside {}", self.destination.name);
+        let remedy = format!(
+            "run on a host at {}: truemirror status",
+            self.destination.name
+        );
         Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
     }
 
@@ -229,8 +224,8 @@ impl MirrorView<'_> {
                 UnreadyCause::SourceGone.into()
             } else {
                 Problem {
-                    cause: UnreadyCause::NotCopied,
                     detail: format!("the newest state of {name} is not read"),
+                    ..UnreadyCause::NotCopied.into()
                 }
             };
             problems.add(name, problem);
@@ -269,18 +264,24 @@ impl MirrorView<'_> {
         records.into_keys().collect()
     }
 
-    fn topic_finding(&self, cause: &UnreadyCause, detail: &str, topics: &[Arc<str>]) -> Finding {
+    fn topic_finding(&self, problem: &Problem, topics: &[Arc<str>]) -> Finding {
         let source = self.source.name;
         let destination = self.destination.name;
         let words = in_words(topics);
+        let detail = &problem.detail;
 
-        match cause {
-            UnreadyCause::Failed(code) => self.failure_finding(code.as_deref(), detail, topics),
+        match problem.cause {
+            UnreadyCause::Failed(_) => self.failure_finding(detail, &problem.reason, topics),
+            UnreadyCause::Repairing => self.repair_finding(topics),
             UnreadyCause::Undecided => {
-                let text = format!("neither mirror copies {words}");
-                let remedy = self
-                    .pairing
-                    .map(|pairing| pairing.reason(WaitCause::Undecided, for_command(topics)));
+                let text = format!(
+                    "both clusters have {words}, and no command says which is active, so there is \
+                     no copy"
+                );
+                let remedy = self.pairing.map(|pairing| {
+                    let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
+                    pairing.names.starts("if clients use", start).join("\n")
+                });
                 Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
             }
             UnreadyCause::SourceGone => {
@@ -313,8 +314,8 @@ impl MirrorView<'_> {
             UnreadyCause::TooManyPartitions => {
                 let text = format!("{destination} has more partitions of {words} than {source}");
                 let remedy = format!(
-                    "add the partitions at {source}; or, if no client uses them at {destination}: \
-                     {}",
+                    "add the partitions at {source}\n\
+                     or, if no client uses the copy at {destination}, delete it: {}",
                     delete_command(self.destination.cluster, topics)
                 );
                 Finding::new(Obstacle, Code::TooManyPartitions, text, remedy)
@@ -326,31 +327,11 @@ impl MirrorView<'_> {
                 Finding::new(Obstacle, Code::TopicPaused, text, remedy)
             }
             UnreadyCause::NotCopied => {
-                let mirror = self.mirror;
                 let text = format!("{destination} has no complete copy of {words} yet: {detail}");
-                let remedy = format!("wait; truemirror describe --mirror {mirror} says why");
+                let remedy = format!("wait, and watch the copy: {}", self.describe_command());
                 Finding::new(Wait, Code::NotCopied, text, remedy)
             }
         }
-    }
-
-    fn failure_finding(&self, code: Option<&str>, detail: &str, topics: &[Arc<str>]) -> Finding {
-        let text = if topics.len() > 1 {
-            format!("{detail} (this cause has {})", in_words(topics))
-        } else {
-            detail.to_owned()
-        };
-
-        let is_being_repaired = REPAIRS.iter().any(|repair| Some(repair.name()) == code);
-        let remedy = if is_being_repaired {
-            "truemirror repairs the topic by itself, unless the reason names an obstacle".to_owned()
-        } else {
-            format!(
-                "remove the cause, then run {}",
-                self.command("recover", topics)
-            )
-        };
-        Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
     }
 
     /// The task for topics that only the source has, although it is not known to be active.
@@ -360,7 +341,7 @@ impl MirrorView<'_> {
             None => format!("run {}", self.command("start", topics)),
         };
         let remedy = format!(
-            "if clients use {}, {start}, else {}",
+            "if clients use {}, {start}\nelse delete it: {}",
             self.source.name,
             delete_command(self.source.cluster, topics)
         );

@@ -7,6 +7,8 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::Grantee;
 
+use crate::PartitionCounts;
+
 /// What a finding means for a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -40,12 +42,17 @@ pub struct Finding {
     pub code: String,
     /// Empty if the finding is about the whole mirror.
     pub topics: Vec<String>,
+    /// The fact. Further lines have its details.
     pub text: String,
+    /// Each command is at the end of a line.
     pub remedy: String,
     /// Set if the remedy grants a right to truemirror itself. Only `check` needs it, which makes
     /// its own findings.
     #[serde(skip)]
     pub grantee: Option<Grantee>,
+    /// A task that a switch does again itself. The switch ends only if that succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retried_by_switch: bool,
 }
 
 impl Finding {
@@ -62,6 +69,7 @@ impl Finding {
             text: text.into(),
             remedy: remedy.into(),
             grantee: None,
+            is_retried_by_switch: false,
         }
     }
 
@@ -70,6 +78,12 @@ impl Finding {
             topics: topics.into_iter().map(|topic| topic.to_string()).collect(),
             ..self
         }
+    }
+
+    /// The text and the remedy for a log or an error.
+    pub fn in_one_line(&self) -> String {
+        let lines = self.text.lines().chain(self.remedy.lines());
+        Vec::from_iter(lines).join("; ")
     }
 
     pub fn is(&self, code: Code) -> bool {
@@ -108,12 +122,25 @@ impl Finding {
 #[serde(default)]
 pub struct ClusterState {
     pub name: String,
+    /// The addresses in truemirror's configuration. Empty if the process has an older version.
+    pub bootstrap_servers: Vec<String>,
     /// `None` if the cluster was not asked.
     pub answers: Option<bool>,
     /// `answers` is false although a broker lives: a login or a quota is in the way.
     pub is_hindered: bool,
     /// The number of the mirror's topics that clients use here.
     pub active_topics: usize,
+    /// The rescue topics that the state topic names, and that the cluster no longer has. Only
+    /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_rescue_topics: Vec<String>,
+}
+
+impl ClusterState {
+    /// `None` if the cluster goes by its address.
+    pub fn given_name(&self) -> Option<&str> {
+        (!self.name.is_empty() && !self.name.contains(':')).then_some(&self.name)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +149,44 @@ pub struct Process {
     pub id: String,
     pub host: String,
     pub listener: String,
+    /// The name that its host gives itself. `None` if the process has an older version.
+    pub host_name: Option<String>,
+    /// The URL of its status page, if the process names one.
+    pub page: Option<String>,
+}
+
+/// The way in which an operator has made a cluster active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommandKind {
+    Switch,
+    Failover,
+    /// The copies were released by hand, without a process of truemirror.
+    Release,
+    /// The records that are read have the time, but not the kind.
+    #[serde(other, rename = "move")]
+    Unknown,
+}
+
+impl CommandKind {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Switch => "switch",
+            Self::Failover => "failover",
+            Self::Release => "release",
+            Self::Unknown => "switch or failover",
+        }
+    }
+}
+
+/// The last switch or failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastCommand {
+    pub kind: CommandKind,
+    /// The name of the cluster that it has made active.
+    pub to: String,
+    /// RFC 3339 in UTC, by the clock of that cluster's site.
+    pub time: String,
 }
 
 /// A [`Loss`] in JSON. A bound that is unknown is null.
@@ -175,10 +240,19 @@ pub struct Verdict {
     /// The age of the groups' commits at the destination: the work that a failover repeats. Only
     /// the process that copies them knows it.
     pub commit_age_seconds: Option<f64>,
+    /// The value of `mirror.groups.sync`; `None` for the mirror at the other site.
+    pub copies_commits: Option<bool>,
     /// The sum of the ends of all copies. Its growth is the rate.
     pub copied: Option<i64>,
+    /// The partitions of `topics`; `None` if their states are unknown, or were not asked for.
+    pub partitions: Option<PartitionCounts>,
     /// The processes that have the mirror; `None` if they are unknown.
     pub processes: Option<Vec<Process>>,
+    /// The command that has made a cluster active. Both verdicts of a pair have the same one, unless
+    /// both clusters have clients: then each has the command for its source.
+    pub last_command: Option<LastCommand>,
+    /// Whether the pair denies writes at the source once that is the standby; `None` if unknown.
+    pub fences_source: Option<bool>,
     pub findings: Vec<Finding>,
 }
 
@@ -199,7 +273,7 @@ impl Verdict {
             "cannot read {state_topic} at {}, so the states of the topics are unknown",
             self.destination.name
         );
-        let remedy = "run truemirror check";
+        let remedy = "find the cause: truemirror check";
         let obstacle = Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy);
         self.findings = vec![obstacle];
 
@@ -229,9 +303,20 @@ impl Verdict {
         self.findings.iter().any(|finding| finding.is(code))
     }
 
+    /// The names of the clusters, with "the source" or "the destination" for one that has none.
+    pub fn cluster_words(&self) -> BySide<&str> {
+        BySide {
+            source: self.source.given_name().unwrap_or(UNNAMED_CLUSTERS.source),
+            destination: self
+                .destination
+                .given_name()
+                .unwrap_or(UNNAMED_CLUSTERS.destination),
+        }
+    }
+
     /// The flags of a `switch` or `failover` of all topics. An address is no name for `--to`.
     pub fn flags_for_all(&self) -> String {
-        if self.pair.is_none() || self.destination.name.contains(':') {
+        if self.pair.is_none() || self.destination.given_name().is_none() {
             format!("--mirror {} --all", self.mirror)
         } else {
             format!("--to {}", self.destination.name)

@@ -46,6 +46,23 @@ impl MirrorView<'_> {
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
     }
 
+    /// The command line that shows the partitions of the mirror. For a pair, `describe` finds the
+    /// direction that copies.
+    pub(crate) fn describe_command(&self) -> String {
+        match self.pairing {
+            Some(_) => "truemirror describe".to_owned(),
+            None => format!("truemirror describe --mirror {}", self.mirror),
+        }
+    }
+
+    /// The last line of the remedy for a task that only an operator ends.
+    pub(crate) fn dismissal(&self, topics: &[Arc<str>]) -> String {
+        format!(
+            "then dismiss this task: {}",
+            self.command("recover", topics)
+        )
+    }
+
     /// The command line that applies `verb` to these topics of the mirror.
     pub(crate) fn command(&self, verb: &str, topics: &[Arc<str>]) -> String {
         let mirror = self.mirror;

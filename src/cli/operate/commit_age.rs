@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use truemirror_domain::address::Address;
+use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Verdict};
 
 use super::findings::request_report;
+use super::members::listeners_of;
 use super::server::ServerArgs;
 
 /// The processes of the other site can be out of reach, and the status must not wait for them.
@@ -20,36 +21,30 @@ pub(super) async fn add(verdict: &mut Verdict, listener: &ServerArgs) {
         return;
     }
 
-    let processes = verdict.processes.iter().flatten();
-    let addresses = processes.filter_map(|process| process.listener.parse::<Address>().ok());
-    let mut responses: FuturesUnordered<_> = addresses
-        .filter(|address| *address != listener.server)
-        .map(|server| {
-            let other = ServerArgs {
-                server,
-                ..listener.clone()
-            };
-            request_age(other, verdict.mirror.clone())
-        })
+    let mut responses: FuturesUnordered<_> = listeners_of(verdict, listener)
+        .into_iter()
+        .filter(|other| other.server != listener.server)
+        .map(|other| request_verdict(other, verdict.mirror.clone()))
         .collect();
 
     while verdict.commit_age_seconds.is_none()
-        && let Some(age) = responses.next().await
+        && let Some(response) = responses.next().await
     {
-        verdict.commit_age_seconds = age;
+        if let Some(other) = response {
+            verdict.commit_age_seconds = other.commit_age_seconds;
+            verdict.copies_commits = verdict.copies_commits.or(other.copies_commits);
+        }
     }
 }
 
-async fn request_age(listener: ServerArgs, mirror: String) -> Option<f64> {
+async fn request_verdict(listener: ServerArgs, mirror: String) -> Option<Verdict> {
     let request = Depth::Names.request(Some(&mirror), AGE_TIMEOUT);
     let report = request_report(&listener, &request, AGE_TIMEOUT)
         .await
         .ok()?;
 
     let mut verdicts = report.mirrors.into_iter();
-    verdicts
-        .find(|verdict| verdict.mirror == mirror)?
-        .commit_age_seconds
+    verdicts.find(|verdict| verdict.mirror == mirror)
 }
 
 pub(super) fn in_words(verdict: &Verdict) -> String {
@@ -59,6 +54,40 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
             format!("are up to {seconds:.1} s old at {standby}; a failover repeats this work")
         }
         Some(_) => format!("are equal at {standby}, and no group is busy"),
-        None => format!("have an unknown age at {standby}"),
+        None if verdict.copies_commits == Some(false) => {
+            format!("are not copied to {standby}: mirror.groups.sync is false")
+        }
+        None => format!(
+            "have an unknown age at {standby}: {}",
+            cause_of_unknown_age(verdict)
+        ),
     }
+}
+
+fn cause_of_unknown_age(verdict: &Verdict) -> String {
+    const HALTED_COPIES: [Code; 5] = [
+        Code::NotCopied,
+        Code::PartitionFailed,
+        Code::SourceTopicDeleted,
+        Code::TooManyPartitions,
+        Code::TopicPaused,
+    ];
+
+    let mut clusters = [&verdict.destination, &verdict.source].into_iter();
+    if let Some(silent) = clusters.find(|cluster| cluster.answers == Some(false)) {
+        return format!("truemirror cannot ask {}", silent.name);
+    }
+
+    let cause = if verdict.has(Code::NoProcess) {
+        "truemirror does not run there"
+    } else if verdict.source.active_topics == 0 {
+        "no topic is copied yet"
+    } else if HALTED_COPIES.into_iter().any(|code| verdict.has(code)) {
+        "not all topics are being copied"
+    } else if verdict.copies_commits.is_none() {
+        "no process there tells it to this host"
+    } else {
+        "truemirror has not measured it yet"
+    };
+    cause.to_owned()
 }

@@ -12,6 +12,7 @@ use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
+use super::question::SourceContact;
 use super::server::{OperateError, Server, ServerArgs};
 
 /// A switch takes a cluster for dead after this time.
@@ -85,12 +86,19 @@ pub(super) struct StopVerdict {
     pub(super) incomplete: BTreeSet<String>,
     /// Why the source can have records in other topics, too.
     pub(super) doubt: Option<String>,
+    pub(super) contact: SourceContact,
+    /// The destination is active for all topics of a pair, and the source answers.
+    pub(super) is_settled: bool,
 }
 
 impl StopVerdict {
     fn of(report: Report, mirror: &str, selection: &Selection) -> Self {
         let own = report.mirrors.iter().find(|own| own.mirror == mirror);
         let mut topics: BTreeSet<_> = own.iter().flat_map(|own| own.topics.clone()).collect();
+        let contact = own
+            .map(|own| SourceContact::of(&own.source))
+            .unwrap_or_default();
+        let stands_by = own.is_some_and(|own| own.pair.is_some() && own.stands_by());
         let other_site = own
             .filter(|own| own.pair.is_some() && own.topics.is_empty())
             .filter(|own| own.source.answers == Some(false))
@@ -98,7 +106,7 @@ impl StopVerdict {
 
         let mut findings = report.into_findings(mirror, |topic| selection.contains(topic));
         let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());
-        let doubt = doubts().next().map(|doubt| doubt.text.clone());
+        let doubt = doubts().find_map(|doubt| doubt.text.lines().next().map(str::to_owned));
         topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
         topics.retain(|topic| selection.contains(topic));
 
@@ -111,6 +119,8 @@ impl StopVerdict {
         let not_copied = findings.iter().filter(|loss| loss.is(Code::NotCopied));
         Self {
             incomplete: not_copied.flat_map(|loss| loss.topics.clone()).collect(),
+            is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
+            contact,
             losses: findings,
             topics,
             doubt: doubt.or(other_site),
@@ -148,7 +158,7 @@ pub(super) async fn of_stop(
         },
         Err(error) => {
             let text = format!("the copies are not checked: {}", error.first_line());
-            let remedy = "run truemirror status after the stop";
+            let remedy = "check them afterwards: truemirror status";
             StopVerdict {
                 losses: vec![Finding::new(
                     Severity::Note,
@@ -164,8 +174,17 @@ pub(super) async fn of_stop(
 }
 
 pub(super) fn warnings(findings: &[Finding]) -> String {
+    labelled("WARNING: ", findings)
+}
+
+/// Each finding behind the label, with its further lines indented.
+pub(super) fn labelled(label: &str, findings: &[Finding]) -> String {
     findings
         .iter()
-        .flat_map(|finding| ["WARNING: ", &finding.text, "; ", &finding.remedy, "\n"])
+        .flat_map(|finding| {
+            let remedy = format!("to do: {}", finding.remedy);
+            let lines = finding.text.lines().chain(remedy.lines());
+            [label.to_owned(), Vec::from_iter(lines).join("\n  ") + "\n"]
+        })
         .collect()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use truemirror_kafka::network::connect::Address;
+use truemirror_readiness::Verdict;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribedMirror,
@@ -138,6 +139,18 @@ pub(super) fn address_of(member: &MirrorMember) -> Address {
         // Port 0 refuses the connection.
         port: u16::try_from(member.port).unwrap_or(0),
     }
+}
+
+/// The listeners of the processes that have the mirror of `verdict`, with the login of `known`.
+pub(super) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
+    let processes = verdict.processes.iter().flatten();
+    processes
+        .filter_map(|process| process.listener.parse().ok())
+        .map(|server| ServerArgs {
+            server,
+            ..known.clone()
+        })
+        .collect()
 }
 
 /// A mirror while it is merged. Its topics are kept by name, apart from its description.

@@ -4,25 +4,35 @@
 //! Each command returns true if it has succeeded, and false if it has printed why not.
 
 mod arguments;
+mod causes;
 mod change;
+mod clusters;
+pub(crate) mod command_report;
 mod commit_age;
 mod confirmation;
+mod consent;
 mod console;
+mod describe;
 mod epochs;
 mod findings;
 mod follow;
 mod forecast;
+mod invocation;
 mod json;
+mod layout;
 mod list;
 mod members;
 mod messages;
 mod outside_positions;
+mod question;
 mod removals;
+mod roles;
 pub(crate) mod route;
 mod server;
 mod show;
 pub(crate) mod status;
 mod stop;
+mod stop_preview;
 mod stop_result;
 mod switch;
 pub(crate) mod target;
@@ -30,7 +40,7 @@ mod topics;
 mod watch;
 mod writable;
 
-use truemirror_terminal::selection::Selection;
+use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, ListClusterMirrorsRequest, MirrorResponse,
 };
@@ -41,9 +51,11 @@ pub use self::arguments::{
     SwitchArgs, SwitchFlags, topic_pattern,
 };
 use self::change::{Change, TopicCommand};
-use self::console::{eprint, print};
+use self::console::print;
+pub use self::describe::describe;
 pub use self::forecast::LimitArgs;
-use self::members::{find_mirror, gather};
+pub use self::invocation::Invocation;
+use self::members::gather;
 pub use self::server::{OperateError, ServerArgs, duration};
 use self::server::{Server, ensure_accepted};
 pub use self::stop::stop;
@@ -69,46 +81,14 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
     let text = if as_json {
         json::mirrors(&summaries)
     } else {
-        let silent_sources = gathered.mirrors.iter().filter_map(show::silent_source);
+        let silent_sources = gathered
+            .mirrors
+            .iter()
+            .filter_map(|mirror| show::silent_source(mirror, UNNAMED_CLUSTERS.source));
         list::table(&summaries) + &silent_sources.collect::<String>()
     };
     print(&text)?;
     Ok(true)
-}
-
-/// Prints the partitions, with `--watch` until interrupted.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn describe(listener: &ServerArgs, flags: &DescribeFlags) -> Result<bool, OperateError> {
-    if flags.watch {
-        watch::watch(async || description(listener, flags).await).await?;
-    } else {
-        print(&description(listener, flags).await?)?;
-    }
-    Ok(true)
-}
-
-async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<String, OperateError> {
-    let gathered = gather(listener, flags.mirror.as_deref()).await?;
-    if let Some(mirror) = &flags.mirror {
-        find_mirror(&gathered, mirror)?;
-    }
-
-    let selection = Selection::of_or_all(&flags.topics);
-    let rows = show::rows(&gathered, flags.failed, |topic| selection.contains(topic));
-
-    if flags.json {
-        for unresponsive in &gathered.unresponsive {
-            // Standard output has only JSON.
-            eprint(&show::unresponsive_line(unresponsive)).ok();
-        }
-        Ok(json::partitions(&rows))
-    } else if flags.failed {
-        Ok(show::failed(&gathered, &rows))
-    } else {
-        Ok(show::described(&gathered, &rows, flags.verbose))
-    }
 }
 
 /// Starts topics. True if no topic was refused.

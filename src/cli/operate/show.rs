@@ -4,14 +4,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::HumanCount;
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
+use truemirror_domain::reasons::{Reason, with_command};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_readiness::Verdict;
 use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
+use truemirror_wire::reason_text;
 
+use super::arguments::DescribeFlags;
 use super::members::{Gathered, Unresponsive};
 use super::messages::{of_state, refusal};
 
@@ -82,15 +87,159 @@ pub(super) fn desired_state_name(desired_state: i8) -> Option<&'static str> {
     (state != PartitionState::Unknown).then_some(state.name())
 }
 
-/// `describe`, with a final line feed.
-pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>], verbose: bool) -> String {
-    let mut out = if rows.is_empty() {
-        "No mirror partitions found\n".to_owned()
-    } else {
-        partition_table(rows) + &topic_notes(rows, verbose)
-    };
-    append_mirror_notes(&mut out, gathered);
-    out
+/// The facts for the output of `describe`.
+pub(super) struct Description<'d> {
+    pub(super) gathered: &'d Gathered,
+    pub(super) rows: &'d [Row<'d>],
+    /// Empty if the process has given none.
+    pub(super) verdicts: &'d [Verdict],
+    pub(super) flags: &'d DescribeFlags,
+    /// The lines about mirrors whose partitions only another site can show.
+    pub(super) elsewhere: &'d str,
+}
+
+impl Description<'_> {
+    /// With a final line feed.
+    pub(super) fn text(&self) -> String {
+        let mut rows = self.rows.to_vec();
+        rows.retain(|row| !self.is_idle(row));
+
+        let mut out = if rows.is_empty() && !self.elsewhere.is_empty() {
+            String::new()
+        } else if self.flags.failed {
+            failed(&rows)
+        } else if rows.is_empty() {
+            "No mirror partitions found\n".to_owned()
+        } else {
+            partition_table(&rows)
+        };
+        out.push_str(self.elsewhere);
+
+        if !self.flags.failed {
+            out.push_str(&self.topic_notes());
+        }
+        self.append_mirror_notes(&mut out);
+        out
+    }
+
+    fn verdict(&self, mirror: &DescribedMirror) -> Option<&Verdict> {
+        let mut verdicts = self.verdicts.iter();
+        verdicts.find(|verdict| *verdict.mirror == *mirror.mirror_name)
+    }
+
+    fn cluster_names(&self, mirror: &DescribedMirror) -> BySide<&str> {
+        self.verdict(mirror)
+            .map_or(UNNAMED_CLUSTERS, Verdict::cluster_words)
+    }
+
+    /// True for a STOPPED partition in the direction of a pair that copies nothing now, unless the
+    /// command names its mirror.
+    fn is_idle(&self, row: &Row<'_>) -> bool {
+        let stands_by = |verdict: &Verdict| verdict.pair.is_some() && verdict.stands_by();
+        self.flags.mirror.is_none()
+            && state_of(row.partition) == PartitionState::Stopped
+            && self.verdict(row.mirror).is_some_and(stands_by)
+    }
+
+    /// `None` also if the rescue topic is known to be deleted.
+    fn rescue_topic<'r>(&self, row: &Row<'r>) -> Option<&'r str> {
+        let name = row.topic.rescue_topic.as_deref()?;
+        let verdict = self.verdict(row.mirror).into_iter();
+        let mut deleted = verdict.flat_map(|verdict| &verdict.destination.deleted_rescue_topics);
+        deleted.all(|other| other != name).then_some(name)
+    }
+
+    /// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a
+    /// rescue topic.
+    fn topic_notes(&self) -> String {
+        let mut out = String::new();
+        let mut previous_topic = None;
+        for row in self.rows {
+            let topic = row.topic;
+            let name = &row.topic.topic_name;
+            let key = (&row.mirror.mirror_name, name);
+            if previous_topic.replace(key) == Some(key) {
+                continue;
+            }
+
+            let clusters = self.cluster_names(row.mirror);
+            let mut line = |text: &str| out.push_str(&format!("{name}: {text}\n"));
+            let configs = restored_configs(topic);
+            if self.flags.verbose && !configs.is_empty() {
+                line(&format!(
+                    "configs set back at a switch or a failover: {configs}"
+                ));
+            }
+            if topic.write_denied {
+                line(
+                    "read-only while mirrored: an ACL denies Write to all users except super users",
+                );
+            }
+            if topic.records_after_stop > 0 {
+                let writes = LateWrites {
+                    records: topic.records_after_stop,
+                    producers: topic.producers_after_stop.iter().map(Into::into).collect(),
+                };
+                line(&format!(
+                    "WARNING: {}; truemirror does not copy them",
+                    writes.in_words(clusters.source, "switch or failover")
+                ));
+                let recover = with_command("truemirror recover", &row.mirror.mirror_name, name);
+                line(&format!(
+                    "move the producers to {}, then dismiss this warning: {recover}",
+                    clusters.destination
+                ));
+            }
+            if let Some(rescue_topic) = self.rescue_topic(row) {
+                line(&format!(
+                    "records that only {} had were saved in the topic {rescue_topic}",
+                    clusters.destination
+                ));
+            }
+        }
+        out
+    }
+
+    /// The errors, the switch, the write fence and the pair of each mirror, and the silent processes.
+    fn append_mirror_notes(&self, out: &mut String) {
+        for mirror in &self.gathered.mirrors {
+            let name = &mirror.mirror_name;
+            let message = mirror.error_message.as_deref();
+            if !mirror.error_code.is_none() {
+                out.push_str(&format!(
+                    "mirror {name}: {}\n",
+                    refusal(mirror.error_code, message)
+                ));
+            } else if let Some(line) = silent_source(mirror, self.cluster_names(mirror).source) {
+                out.push_str(&line);
+            } else if let Some(message) = message {
+                out.push_str(&format!("mirror {name}: {message}\n"));
+            }
+
+            let switch = mirror.switch.clone().into_value();
+            if let Some(words) = switch.and_then(|switch| switch.words()) {
+                out.push_str(&format!("mirror {name}: {words}\n"));
+            }
+            if let Some(fence) = &mirror.write_fence {
+                out.push_str(&format!("mirror {name}: {fence}\n"));
+            }
+            // Both sites of a pair give the same facts.
+            if let Some(summary) = &mirror.pair_summary
+                && self.verdict(mirror).is_none_or(|verdict| verdict.is_local)
+            {
+                out.push_str(&format!("{summary}\n"));
+            }
+            for job in &mirror.jobs {
+                if let Some(message) = &job.error_message {
+                    out.push_str(&format!("mirror {name}, {}: {message}\n", job.name));
+                }
+            }
+        }
+
+        for unresponsive in &self.gathered.unresponsive {
+            out.push_str(&unresponsive_line(unresponsive));
+        }
+    }
 }
 
 fn partition_table(rows: &[Row<'_>]) -> String {
@@ -166,50 +315,22 @@ pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     configs.collect::<Vec<_>>().join(", ")
 }
 
-/// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a
-/// rescue topic.
-fn topic_notes(rows: &[Row<'_>], verbose: bool) -> String {
-    let mut out = String::new();
-    let mut previous_topic = None;
-    for row in rows {
-        let topic = row.topic;
-        let name = &row.topic.topic_name;
-        let key = (&row.mirror.mirror_name, name);
-        if previous_topic.replace(key) == Some(key) {
-            continue;
-        }
-
-        let mut line = |text: &str| out.push_str(&format!("{name}: {text}\n"));
-        let configs = restored_configs(topic);
-        if verbose && !configs.is_empty() {
-            line(&format!(
-                "configs set back when you stop mirroring: {configs}"
-            ));
-        }
-        if topic.write_denied {
-            line("read-only while mirrored: an ACL denies Write to all users except super users");
-        }
-        if topic.records_after_stop > 0 {
-            let writes = LateWrites {
-                records: topic.records_after_stop,
-                producers: topic.producers_after_stop.iter().map(Into::into).collect(),
-            };
-            let remedy = with_command(LateWrites::REMEDY, &row.mirror.mirror_name, name);
-            line(&format!(
-                "WARNING: {writes}; truemirror does not copy them; {remedy}"
-            ));
-        }
-        if let Some(rescue_topic) = &topic.rescue_topic {
-            line(&format!(
-                "records that only the destination had are in the topic {rescue_topic}"
-            ));
-        }
-    }
-    out
+/// The reason of a partition that a repair has. Such a partition needs no `recover`.
+fn repair_of(row: &Row<'_>) -> Option<Reason> {
+    let reason = reason_text::decode(row.partition.error_message.as_deref()?);
+    reason.code()?.ends_by_repair().then_some(reason)
 }
 
-/// The column REASON.
+/// The column REASON. `--failed` shows the difference behind a repair.
 fn reason(row: &Row<'_>) -> String {
+    match repair_of(row) {
+        Some(repair) if repair.is_repaired_unaided() => {
+            return "the repair runs by itself".to_owned();
+        }
+        Some(repair) => return reason_text::encode(&repair),
+        None => {}
+    }
+
     let partition = row.partition;
     let state = state_of(partition);
     let message = partition.error_message.as_deref();
@@ -290,7 +411,7 @@ fn total_lag(rows: &[Row<'_>]) -> String {
 }
 
 /// `describe --failed`, with a final line feed.
-pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
+fn failed(rows: &[Row<'_>]) -> String {
     let mut out = if rows.is_empty() {
         "No failed partitions found\n".to_owned()
     } else {
@@ -299,14 +420,12 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
 
     let waiting = rows
         .iter()
-        .filter(|row| row.partition.retry_attempt == NOT_RETRYABLE);
+        .filter(|row| row.partition.retry_attempt == NOT_RETRYABLE && repair_of(row).is_none());
     let waiting = waiting.map(|row| (&row.mirror.mirror_name, &row.topic.topic_name));
     for (mirror, topic) in waiting.collect::<BTreeSet<_>>() {
         let message = waits_for_recover(mirror, topic);
         out.push_str(&format!("{topic}: {message}\n"));
     }
-
-    append_mirror_notes(&mut out, gathered);
     out
 }
 
@@ -337,44 +456,6 @@ fn failure_table(rows: &[Row<'_>]) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// The errors, the switch, the write fence and the pair of each mirror, and the silent processes.
-fn append_mirror_notes(out: &mut String, gathered: &Gathered) {
-    for mirror in &gathered.mirrors {
-        let name = &mirror.mirror_name;
-        let message = mirror.error_message.as_deref();
-        if !mirror.error_code.is_none() {
-            out.push_str(&format!(
-                "mirror {name}: {}\n",
-                refusal(mirror.error_code, message)
-            ));
-        } else if let Some(line) = silent_source(mirror) {
-            out.push_str(&line);
-        } else if let Some(message) = message {
-            out.push_str(&format!("mirror {name}: {message}\n"));
-        }
-
-        let switch = mirror.switch.clone().into_value();
-        if let Some(words) = switch.and_then(|switch| switch.words()) {
-            out.push_str(&format!("mirror {name}: {words}\n"));
-        }
-        if let Some(fence) = &mirror.write_fence {
-            out.push_str(&format!("mirror {name}: {fence}\n"));
-        }
-        if let Some(summary) = &mirror.pair_summary {
-            out.push_str(&format!("{summary}\n"));
-        }
-        for job in &mirror.jobs {
-            if let Some(message) = &job.error_message {
-                out.push_str(&format!("mirror {name}, {}: {message}\n", job.name));
-            }
-        }
-    }
-
-    for unresponsive in &gathered.unresponsive {
-        out.push_str(&unresponsive_line(unresponsive));
-    }
-}
-
 /// One line, with its line feed, for a process that did not respond.
 pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
     format!(
@@ -384,15 +465,15 @@ pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
 }
 
 /// The line of a mirror whose source no process reaches.
-pub(super) fn silent_source(mirror: &DescribedMirror) -> Option<String> {
+pub(super) fn silent_source(mirror: &DescribedMirror, source: &str) -> Option<String> {
     if mirror.source_reachable || !mirror.error_code.is_none() {
         return None;
     }
 
     let name = &mirror.mirror_name;
     Some(match &mirror.error_message {
-        Some(message) => format!("mirror {name}: the source does not answer: {message}\n"),
-        None => format!("mirror {name}: still connecting to the source\n"),
+        Some(message) => format!("mirror {name}: {source} does not answer: {message}\n"),
+        None => format!("mirror {name}: still connecting to {source}\n"),
     })
 }
 
@@ -415,7 +496,15 @@ mod tests {
     #[test]
     fn each_state_shows_its_reason() {
         let base = DescribedMirrorPartition::default;
+        let failed = |reason: &str| DescribedMirrorPartition {
+            state_value: "FAILED".into(),
+            error_message: Some(reason.into()),
+            retry_attempt: -1,
+            ..base()
+        };
         for (partition, wanted) in [
+            (failed("[recreating] x"), "the repair runs by itself"),
+            (failed("[repair-waits] x"), "[repair-waits] x"),
             (
                 DescribedMirrorPartition {
                     state_value: "FAILED".into(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
-use truemirror_terminal::output::{counted, to_json};
+use truemirror_terminal::output::{counted, grouped, to_json};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 use truemirror_wire::reason_text;
 
@@ -16,7 +16,9 @@ use super::arguments::StatusArgs;
 use super::commit_age;
 use super::console::print;
 use super::findings::request_report;
+use super::layout::labelled;
 use super::members::gather;
+use super::roles::{both_active, direction};
 use super::route::{Route, SEARCH_TIMEOUT};
 use super::server::OperateError;
 use super::watch::watch;
@@ -173,7 +175,10 @@ impl Status {
         let mut findings: Vec<_> = self
             .mirrors
             .iter()
-            .flat_map(|verdict| &verdict.findings)
+            .flat_map(|verdict| {
+                let findings = verdict.findings.iter();
+                findings.filter(move |finding| !follows_from_failure(finding, verdict))
+            })
             .collect();
         findings.sort_by_key(|finding| finding.severity);
         findings
@@ -210,18 +215,12 @@ impl Status {
         }
 
         let findings = self.findings();
-        for finding in findings.iter().take(SHOWN_FINDINGS) {
-            let severity = finding.severity.name().to_uppercase();
-            parts.push(format!(
-                "{severity:<10}{} [{}]\n  to do   {}",
-                finding.text, finding.code, finding.remedy
-            ));
-        }
+        parts.extend(paragraphs(findings.iter().copied().take(SHOWN_FINDINGS)));
         match findings.len() {
             0 => parts.push("Nothing to do.".to_owned()),
             1..=SHOWN_FINDINGS => {}
             count => parts.push(format!(
-                "truemirror status --json shows all {count} findings."
+                "There are {count} findings. To see all: truemirror status --json"
             )),
         }
 
@@ -229,78 +228,31 @@ impl Status {
     }
 }
 
-fn both_active(verdict: &Verdict) -> String {
-    let mut names = [&verdict.source.name, &verdict.destination.name];
-    names.sort();
-    let [first, second] = names;
-    format!(
-        "Active    {first} and {second}: CONFLICT\nStandby   none\nSwitch    would be refused \
-         now\nFailover  would not end the conflict"
-    )
+/// True for a first copy that waits only in topics whose failure or repair has its own finding.
+fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
+    let is_failed = |topic: &String| {
+        let mut findings = verdict.findings.iter();
+        findings.any(|other| other.is(Code::PartitionFailed) && other.topics.contains(topic))
+    };
+    finding.is(Code::FirstCopy) && finding.topics.iter().all(is_failed)
 }
 
-fn direction(verdict: &Verdict) -> String {
-    let mirror = &verdict.mirror;
-    let flags = verdict.flags_for_all();
-    let [from, to] = [&verdict.source, &verdict.destination].map(|cluster| match cluster.answers {
-        Some(false) if cluster.is_hindered => format!("{} (ALIVE, BUT NOT USABLE)", cluster.name),
-        Some(false) => format!("{} (DOES NOT ANSWER)", cluster.name),
-        Some(true) | None => cluster.name.clone(),
-    });
-
-    if verdict.stands_by() {
-        return format!(
-            "Active    {to}, {}\nStandby   none: mirror {mirror} is stopped; truemirror reverse \
-             prints the way back",
-            counted(verdict.destination.active_topics, "topic")
-        );
+/// Findings with the same remedy share a paragraph, which says the remedy once.
+fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
+    let mut paragraphs = Vec::new();
+    for (first, others) in grouped(findings, |finding| &finding.remedy) {
+        let mut rows: Vec<_> = [first].into_iter().chain(others).map(finding_row).collect();
+        rows.push(labelled("  to do", &first.remedy));
+        paragraphs.push(rows.join("\n"));
     }
-
-    let gravest = verdict
-        .findings
-        .iter()
-        .map(|finding| finding.severity)
-        .min();
-    let switch = match gravest {
-        Some(Severity::Obstacle) => "would be refused now".to_owned(),
-        Some(Severity::Wait) => "would have to wait".to_owned(),
-        _ => format!("would work now: truemirror switch {flags}"),
-    };
-    let failover = match &verdict.loss {
-        _ if verdict.destination.answers == Some(false) => "is not possible now".to_owned(),
-        Some(loss) if loss.most_records == Some(0) => "would lose no record now".to_owned(),
-        Some(loss) if verdict.source.answers == Some(false) => {
-            format!("would lose {}: truemirror failover {flags}", loss.text)
-        }
-        Some(loss) => format!("would lose {}", loss.text),
-        None => loss_by_older_version(verdict),
-    };
-
-    format!(
-        "Active    {from}, {}\nStandby   {to}, by mirror {mirror}\nSwitch    {switch}\nFailover  \
-         {failover}\nCommits   {}",
-        counted(verdict.source.active_topics, "topic"),
-        commit_age::in_words(verdict)
-    )
+    paragraphs
 }
 
-/// Version 0.3.0 sends only the distance of the log ends. It does not prove that the logs agree.
-fn loss_by_older_version(verdict: &Verdict) -> String {
-    if verdict.findings.iter().any(Finding::leaves_topics_out) {
-        return "would leave topics behind".to_owned();
-    }
-
-    match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
-        Some(lag) => format!(
-            "would lose {} by the ends of the logs (the process has an older version, which \
-             compares no records)",
-            counted(lag, "record")
-        ),
-        None => format!(
-            "would lose an unknown number of records: truemirror failover {}",
-            verdict.flags_for_all()
-        ),
-    }
+/// The code stands behind the fact, because a detail can end with a command.
+fn finding_row(finding: &Finding) -> String {
+    let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
+    let text = format!("{fact} [{}]\n{details}", finding.code);
+    labelled(&finding.severity.name().to_uppercase(), &text)
 }
 
 #[cfg(test)]
@@ -308,20 +260,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lag_of_an_older_version_is_shown_as_its_loss() {
-        let undecided = Finding::new(Severity::Obstacle, Code::Undecided, "", "");
-        for (lag, findings, words) in [
-            (Some(7), vec![], "would lose 7 records by the ends"),
-            (Some(0), vec![undecided], "would leave topics behind"),
-            (None, vec![], "an unknown number of records: truemirror"),
-        ] {
-            let text = direction(&Verdict {
-                lag,
-                findings,
-                ..Verdict::default()
-            });
-            assert!(text.contains(words), "{text}");
-        }
+    fn a_remedy_is_said_once_for_all_of_its_findings() {
+        let findings = [
+            Finding::new(Severity::Obstacle, Code::NoProcess, "a\nb", "start"),
+            Finding::new(Severity::Wait, Code::NotCopied, "c", "start"),
+        ];
+        let lines = [
+            "OBSTACLE  a [no-process]",
+            "          b",
+            "WAIT      c [not-copied]",
+            "  to do   start",
+        ];
+        assert_eq!(paragraphs(&findings), [lines.join("\n")]);
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub struct Names {
     pub source: String,
     /// The same of the destination.
     pub destination: String,
+    /// One file has both sites, so `--site` takes the name of a cluster.
+    pub is_one_file: bool,
 }
 
 impl Names {
@@ -32,50 +34,63 @@ impl Names {
             state_topic: Arc::clone(&self.state_topic),
             source: self.destination.clone(),
             destination: self.source.clone(),
+            is_one_file: self.is_one_file,
         }
+    }
+
+    /// Says how to start the processes of this mirror.
+    pub fn run_step(&self) -> String {
+        let site = &self.destination;
+        if self.is_one_file {
+            return format!("start it on a host at {site}: truemirror run --site {site}");
+        }
+
+        format!(
+            "start it on a host at {site}, with the same state.topic and group.id in the file of \
+             mirror {} (truemirror reverse prints that file): truemirror run",
+            self.mirror
+        )
     }
 
     /// Why the mirrors do not take turns, and the remedy.
     pub fn fault(&self, link: Link) -> Option<(String, String)> {
-        let mirror = &self.mirror;
-        let pair = &self.pair;
-        let topic = &self.state_topic;
+        let Self {
+            mirror,
+            pair,
+            state_topic,
+            source,
+            destination,
+            ..
+        } = self;
 
         Some(match link {
             Link::Mutual => return None,
             Link::Unreadable => (
                 format!(
-                    "truemirror has not read the topic {topic} of the source, so mirror {mirror} \
-                     takes no turn and begins with no new topic"
+                    "truemirror has not read the topic {state_topic} at {source}, so it begins no \
+                     new copy to {destination}"
                 ),
-                "if the source answers, grant Read and Describe on this topic there".to_owned(),
+                format!("if {source} answers, grant Read and Describe on this topic there"),
             ),
             Link::NeverRan => (
-                format!(
-                    "the source has no record of mirror {pair}, so nothing continues a stopped \
-                     topic"
-                ),
-                format!(
-                    "run mirror {pair} beside the source, with the same state.topic; truemirror \
-                     reverse prints its file"
-                ),
+                format!("truemirror has never run at {source}, so nothing is copied to {source}"),
+                self.reversed().run_step(),
             ),
             Link::OneSided => (
                 format!(
-                    "mirror {pair} does not name mirror {mirror} as its pair, so a topic that was \
-                     stopped here waits for truemirror start"
+                    "truemirror at {source} does not name mirror {mirror} as its pair, so after a \
+                     switch back the copy to {destination} waits for truemirror start"
                 ),
                 format!("set pair = \"{mirror}\" in the file of mirror {pair}"),
             ),
             Link::OtherCluster => (
                 format!(
-                    "mirror {pair} copies from another cluster than {}, so mirror {mirror} works \
-                     without a pair",
-                    self.destination
+                    "truemirror at {source} copies from another cluster than {destination}, so \
+                     the two are no pair"
                 ),
                 format!(
-                    "correct pair here, or mirror.source of mirror {pair}; if this cluster was \
-                     built anew, set its new cluster_id there"
+                    "correct pair of mirror {mirror}, or mirror.source of mirror {pair}; if \
+                     {destination} was built anew, set its new cluster_id there"
                 ),
             ),
         })
@@ -86,7 +101,6 @@ impl Names {
     pub fn reason(&self, reason: WaitCause, start: impl Fn(&Arc<str>) -> String) -> String {
         let Self {
             mirror,
-            pair,
             source,
             destination,
             ..
@@ -95,37 +109,36 @@ impl Names {
         match reason {
             WaitCause::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
             WaitCause::OldView => {
-                format!("truemirror has not read the end of the turn of mirror {pair} yet")
+                format!("truemirror has not read yet that the copy to {source} has ended")
             }
             WaitCause::LogUnread => "truemirror has not read the ends of both logs yet".to_owned(),
             WaitCause::NotAtSource => {
-                format!("{source} does not have the topic, or mirror {mirror} does not select it")
+                format!("{source} does not have the topic, or mirror.topics does not select it")
             }
             WaitCause::TheirTurn => format!(
-                "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped \
-                 the topic"
+                "the topic is copied from {destination} to {source}, until a switch or a failover \
+                 to {source} has ended"
             ),
-            WaitCause::ActiveHere => {
-                format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start")
-            }
+            WaitCause::ActiveHere => format!(
+                "{destination} is active, until a switch or a failover to {source}, or until \
+                 truemirror start"
+            ),
             WaitCause::Conflict => format!(
                 "{source} and {destination} have both taken over, so both stay writable; {}",
-                self.choice(start)
+                self.choice(start).join("; ")
             ),
             WaitCause::Undecided => format!(
-                "both clusters have the topic, and no record says whose turn it is; if clients \
-                 use {source}, {}, else {}",
-                start(mirror),
-                start(pair)
+                "both clusters have the topic, and no command says which is active; {}",
+                self.starts("if clients use", start).join("; ")
             ),
             WaitCause::Deleted => format!(
                 "the topic was deleted at {destination}, and truemirror does not create it from \
-                 its copy; delete the copy, or {}",
+                 its copy; delete the copy at {source}, or {}",
                 start(mirror)
             ),
             WaitCause::OnlyAtStandby => format!(
-                "only {source} has the topic, and no command has sent its clients there; if they \
-                 use {source}, {}, else delete it",
+                "only {source} has the topic, and no command has sent its clients there; delete \
+                 it, or if they use {source}, {}",
                 start(mirror)
             ),
             WaitCause::Empty => format!(
@@ -135,26 +148,37 @@ impl Names {
         }
     }
 
-    /// The commands that end a conflict. `start` is that of [`Self::reason`].
-    pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> String {
-        format!(
-            "move all clients to one cluster. To keep {}, {}; to keep {}, {}. The command first \
-             shows the records that it removes from the other cluster",
-            self.source,
-            start(&self.mirror),
-            self.destination,
-            start(&self.pair)
-        )
+    /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
+    pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
+        const MOVE_CLIENTS: &str = "move all clients to one cluster. Its command first shows the \
+                                    records that it removes from the other one";
+
+        let [first, second] = self.starts("to keep", start);
+        [MOVE_CLIENTS.to_owned(), first, second]
+    }
+
+    /// For each cluster: the `condition`, its name, and the step that makes it active. They are
+    /// sorted, so both sites show the same text.
+    pub fn starts(&self, condition: &str, start: impl Fn(&Arc<str>) -> String) -> [String; 2] {
+        let mut lines = [
+            format!("{condition} {}, {}", self.source, start(&self.mirror)),
+            format!("{condition} {}, {}", self.destination, start(&self.pair)),
+        ];
+        lines.sort();
+        lines
     }
 
     /// Why `truemirror start` must not start a topic.
     pub fn refusal(&self) -> String {
-        let pair = &self.pair;
+        let source = &self.source;
+        let flags = if self.is_one_file {
+            format!("--to {source}")
+        } else {
+            format!("--mirror {} --all", self.pair)
+        };
         format!(
-            "mirror {pair} copies this topic in the other direction, or is beginning or ending \
-             its turn; to turn the direction, run truemirror switch --mirror {pair} at {}, where \
-             its processes must run",
-            self.source
+            "this topic is copied in the other direction, or that copy is beginning or ending; to \
+             make {source} active for all topics, run there: truemirror switch {flags}"
         )
     }
 
@@ -189,7 +213,7 @@ impl Names {
 
         if !idle.is_empty() {
             summary.push_str(&format!(
-                " Neither mirror copies {} now.",
+                " truemirror does not copy {} now.",
                 abridged(&idle, NAMED)
             ));
         }
@@ -197,7 +221,7 @@ impl Names {
             let named = names.get(..NAMED).unwrap_or(names);
             let reason = self.reason(*reason, |mirror| start(mirror, named));
             summary.push_str(&format!(
-                " Neither mirror copies {}: {reason}.",
+                " truemirror does not copy {}: {reason}.",
                 abridged(names, NAMED)
             ));
         }
@@ -219,33 +243,16 @@ impl Names {
         at_source: &[Arc<str>],
         at_destination: &[Arc<str>],
     ) -> (Option<&'static str>, String) {
-        let Self {
-            mirror,
-            pair,
-            source,
-            destination,
-            ..
-        } = self;
+        let source = &self.source;
+        let destination = &self.destination;
+        let roles = |active: &str, standby: &str| {
+            format!("The active cluster is {active}, and {standby} is its standby.")
+        };
 
         match (at_source, at_destination) {
-            ([], []) => (
-                None,
-                format!("The active cluster of mirrors {mirror} and {pair} is not known yet."),
-            ),
-            (_, []) => (
-                Some("source"),
-                format!(
-                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} \
-                     stands by."
-                ),
-            ),
-            ([], _) => (
-                Some("destination"),
-                format!(
-                    "The active cluster is {destination}, the source of mirror {pair}; mirror \
-                     {mirror} stands by."
-                ),
-            ),
+            ([], []) => (None, "The active cluster is not known yet.".to_owned()),
+            (_, []) => (Some("source"), roles(source, destination)),
+            ([], _) => (Some("destination"), roles(destination, source)),
             _ => (
                 Some("both"),
                 format!(
@@ -322,6 +329,26 @@ mod tests {
     use crate::types::TopicId;
 
     #[test]
+    fn a_site_that_never_ran_gets_the_command_that_fits_its_file() {
+        for (is_one_file, command) in [
+            (true, ": truemirror run --site eu"),
+            (false, ": truemirror run"),
+        ] {
+            let names = Names {
+                mirror: "eu-to-us".into(),
+                pair: "us-to-eu".into(),
+                state_topic: "s".into(),
+                source: "eu".to_owned(),
+                destination: "us".to_owned(),
+                is_one_file,
+            };
+
+            let (_, remedy) = names.fault(Link::NeverRan).unwrap();
+            assert!(remedy.ends_with(command), "{remedy}");
+        }
+    }
+
+    #[test]
     fn the_status_names_the_active_cluster_and_the_topics_that_wait() {
         let names = Names {
             mirror: "m".into(),
@@ -329,6 +356,7 @@ mod tests {
             state_topic: "s".into(),
             source: "eu:9092".to_owned(),
             destination: "us:9092".to_owned(),
+            is_one_file: false,
         };
         let status = |topics: &[(&str, bool)], undecided: &[&str]| {
             let copy = Site {
@@ -375,7 +403,7 @@ mod tests {
         );
         assert_eq!(
             standby.summary,
-            "The active cluster is us:9092, the source of mirror p; mirror m stands by."
+            "The active cluster is us:9092, and eu:9092 is its standby."
         );
         assert_eq!(
             status(&[("a", true), ("b", false)], &[]).summary,

@@ -104,6 +104,14 @@ impl Code {
         )
     }
 
+    /// True if a repair has the partition, so that it goes on without `recover`.
+    pub const fn ends_by_repair(self) -> bool {
+        matches!(
+            self,
+            Self::Recreating | Self::Truncating | Self::AwaitsRepair | Self::RepairWaits
+        )
+    }
+
     /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or
     /// their beginning would count as a gap.
     pub const fn may_need_new_copy(self) -> bool {

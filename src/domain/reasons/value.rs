@@ -159,6 +159,15 @@ impl Reason {
         self.code() == Some(code)
     }
 
+    /// True if a repair runs, and no operator has anything to do. A foreign writer must be stopped.
+    pub fn is_repaired_unaided(&self) -> bool {
+        let runs = matches!(
+            self.code(),
+            Some(Code::Recreating | Code::Truncating | Code::AwaitsRepair)
+        );
+        runs && self.cause != Some(Label::Known(Code::ForeignWriter))
+    }
+
     /// The reason in words, without its code.
     pub fn message(&self) -> String {
         let mut parts = vec![self.facts.as_str()];

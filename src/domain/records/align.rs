@@ -163,8 +163,7 @@ pub enum AlignFailure {
     /// The records differ.
     #[error(
         "source and destination differ at offset {offset}: source has {source_has}, destination \
-         has {destination_has} written by producer id {producer_id}; stop the program that writes \
-         there"
+         has {destination_has} written by producer id {producer_id}"
     )]
     Differs {
         /// First offset that differs.

@@ -78,18 +78,24 @@ impl LateWrites {
     #[doc(hidden)]
     pub const REMEDY: &str = "move the producers to the destination; if the source stays in use \
                               on purpose, truemirror recover acknowledges this";
+
+    /// The facts, with the name of the `source` and of the `act` that has moved the clients.
+    #[doc(hidden)]
+    pub fn in_words(&self, source: &str, act: &str) -> String {
+        let plural = if self.records == 1 { "" } else { "s" };
+        let records = self.records;
+        let mut words = format!("{source} got {records} record{plural} after the {act}");
+        for (index, producer) in self.producers.iter().enumerate() {
+            let lead = if index == 0 { ", from" } else { "," };
+            words.push_str(&format!("{lead} {producer}"));
+        }
+        words
+    }
 }
 
 impl fmt::Display for LateWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plural = if self.records == 1 { "" } else { "s" };
-        let records = self.records;
-        write!(f, "the source got {records} record{plural} after the stop")?;
-        for (index, producer) in self.producers.iter().enumerate() {
-            let lead = if index == 0 { ", from" } else { "," };
-            write!(f, "{lead} {producer}")?;
-        }
-        Ok(())
+        f.write_str(&self.in_words("the source", "stop"))
     }
 }
 

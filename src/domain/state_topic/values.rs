@@ -225,26 +225,28 @@ impl DataLoss {
 
     /// The message for operators.
     pub fn words(&self) -> Option<String> {
+        let facts = self.facts("the source")?;
+        Some(format!("{facts}; truemirror recover acknowledges this"))
+    }
+
+    /// The losses in words, with the name of the `source`.
+    #[doc(hidden)]
+    pub fn facts(&self, source: &str) -> Option<String> {
         let gap = self.gap.map(|(from, end)| {
             format!(
-                "the source removed records between offsets {from} and {} before they were copied",
+                "{source} removed records between offsets {from} and {} before they were copied",
                 end.saturating_sub(1)
             )
         });
         let uncertain = self.uncertain_from.map(|from| {
             format!(
                 "the copy may have missed deletions from offset {from} on, because it lagged for \
-                 longer than delete.retention.ms of the source"
+                 longer than delete.retention.ms of {source}"
             )
         });
 
         let message: Vec<String> = gap.into_iter().chain(uncertain).collect();
-        (!message.is_empty()).then(|| {
-            format!(
-                "{}; truemirror recover acknowledges this",
-                message.join("; ")
-            )
-        })
+        (!message.is_empty()).then(|| message.join("; "))
     }
 }
 

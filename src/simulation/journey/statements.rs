@@ -152,7 +152,7 @@ impl Remedy {
 /// The whole text of a finding. The reason of a partition can have a remedy too.
 pub(super) fn text_of(finding: &Value) -> String {
     let field = |name: &str| finding[name].as_str().unwrap();
-    format!("{}; {}", field("text"), field("remedy"))
+    format!("{}; {}", field("text"), field("remedy")).replace('\n', "; ")
 }
 
 /// The commands in a text that start, resume or recover topics.

@@ -187,7 +187,18 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
     arrives(b, a, &[&topic]).await;
     wait_standing_by(&mut forth).await;
     let described = done(&mut forth, &["describe"]).await;
-    assert!(described.contains("mirror test stands by"), "{described}");
+    assert!(
+        described.contains("2 partitions: 2 MIRRORING") && !described.contains("STOPPED"),
+        "{described}"
+    );
+    let described = done(&mut forth, &["describe", "--mirror", "test"]).await;
+    assert!(described.contains("2 partitions: 2 STOPPED"), "{described}");
+
+    let last = format!("\nLast      failover to {} at 2", b.bootstrap());
+    for daemon in [&mut forth, &mut back] {
+        let status = text(&operate(daemon, &["status"]).await.stdout);
+        assert!(status.contains(&last), "{status}");
+    }
 
     stop(&mut back, "test-back", &topic).await;
     produce(a, &topic, 0, &records(3, 5)).await;

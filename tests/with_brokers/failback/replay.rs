@@ -183,7 +183,7 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     }
 
     let status = text(&operate(&mut daemon, &["status"]).await.stdout);
-    let advice = format!("truemirror replay --mirror test --topics {topic};");
+    let advice = format!("truemirror replay --mirror test --topics {topic}\n");
     assert!(status.contains(&advice), "{status}");
     assert_eq!(status.matches("truemirror replay").count(), 1, "{status}");
     assert!(status.contains("do not send them again"), "{status}");
@@ -233,6 +233,19 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
         status.contains(&format!("{changelog}.diverged.")),
         "{status}"
     );
+
+    standby.delete_topic(&rescue_topic).await;
+    poll_until(
+        "describe names only the rescue topic that exists",
+        async || {
+            let shown = text(&operate(&mut daemon, &["describe"]).await.stdout);
+            let names_other = shown.contains(&format!("{changelog}.diverged."));
+            (names_other && !shown.contains(&rescue_topic))
+                .then_some(())
+                .ok_or(shown)
+        },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,6 +39,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
         .wait_metric(METRIC, &[("topic", &topic), ("producer", &topic)], 3.0)
         .await;
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    let message = "the source got 3 records after the switch or failover, from producer id";
     assert!(shown.contains(message) && shown.contains(&name), "{shown}");
     let writes = &described(&mut daemon).await[0]["writesAfterStop"];
     assert_eq!(writes["records"], 3);

@@ -396,7 +396,7 @@ impl<'w> Operator<'w> {
         let outcome = self
             .repeat_command(mirror, "describe", Outcome::is_done)
             .await;
-        outcome.output.contains("no record says whose turn it is")
+        outcome.output.contains("no command says which is active")
     }
 
     /// The time between two failovers.

@@ -1,0 +1,125 @@
+//! `truemirror describe`: collects the partitions, for a pair at the site that copies now. Must not
+//! lay them out: `show` does.
+
+use truemirror_readiness::{Depth, Verdict};
+use truemirror_terminal::selection::Selection;
+use truemirror_wire::mirror_rpc::DescribedMirror;
+
+use super::arguments::DescribeFlags;
+use super::console::{eprint, print};
+use super::findings::request_report;
+use super::members::{Gathered, find_mirror, gather, listeners_of};
+use super::route::{SEARCH_TIMEOUT, first_responder, runs_mirror};
+use super::server::{OperateError, ServerArgs};
+use super::watch::watch;
+use super::{json, show};
+
+/// Prints the partitions, with `--watch` until interrupted.
+///
+/// # Errors
+/// See [`OperateError`].
+pub async fn describe(listener: &ServerArgs, flags: &DescribeFlags) -> Result<bool, OperateError> {
+    if flags.watch {
+        watch(async || Box::pin(description(listener, flags)).await).await?;
+    } else {
+        print(&Box::pin(description(listener, flags)).await?)?;
+    }
+    Ok(true)
+}
+
+async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<String, OperateError> {
+    let mirror = flags.mirror.as_deref();
+    let mut gathered = gather(listener, mirror).await?;
+    if let Some(mirror) = mirror {
+        find_mirror(&gathered, mirror)?;
+    }
+
+    let selection = Selection::of_or_all(&flags.topics);
+    let is_selected = |topic: &str| selection.contains(topic);
+    if flags.json {
+        for unresponsive in &gathered.unresponsive {
+            // Standard output has only JSON.
+            eprint(&show::unresponsive_line(unresponsive)).ok();
+        }
+        return Ok(json::partitions(&show::rows(
+            &gathered,
+            flags.failed,
+            is_selected,
+        )));
+    }
+
+    let verdicts = request_verdicts(listener, mirror, &gathered).await;
+    let mut elsewhere = String::new();
+    for verdict in &verdicts {
+        let copies_at_other_site = !verdict.is_local && verdict.leads();
+        if mirror.is_none() && copies_at_other_site {
+            match gather_at_other_site(listener, verdict).await {
+                Some(other) => {
+                    gathered.mirrors.extend(other.mirrors);
+                    gathered.unresponsive.extend(other.unresponsive);
+                }
+                None => elsewhere.push_str(&out_of_reach(verdict)),
+            }
+        }
+    }
+    gathered
+        .mirrors
+        .sort_by(|left, right| left.mirror_name.cmp(&right.mirror_name));
+
+    let description = show::Description {
+        gathered: &gathered,
+        rows: &show::rows(&gathered, flags.failed, is_selected),
+        verdicts: &verdicts,
+        flags,
+        elsewhere: &elsewhere,
+    };
+    Ok(description.text())
+}
+
+/// Empty if the process gives none. The clusters are asked only for the processes of a pair, and
+/// for rescue topics.
+async fn request_verdicts(
+    listener: &ServerArgs,
+    mirror: Option<&str>,
+    gathered: &Gathered,
+) -> Vec<Verdict> {
+    let needs_clusters = |described: &DescribedMirror| {
+        let has_rescue_topic = described
+            .topics
+            .iter()
+            .any(|topic| topic.rescue_topic.is_some());
+        has_rescue_topic || (mirror.is_none() && described.pair_summary.is_some())
+    };
+    let depth = if gathered.mirrors.iter().any(needs_clusters) {
+        Depth::Contact
+    } else {
+        Depth::Names
+    };
+
+    let request = depth.request(mirror, SEARCH_TIMEOUT);
+    let report = request_report(listener, &request, 3 * SEARCH_TIMEOUT).await;
+    report.unwrap_or_default().mirrors
+}
+
+async fn gather_at_other_site(listener: &ServerArgs, verdict: &Verdict) -> Option<Gathered> {
+    let mirror = &verdict.mirror;
+    let listeners = listeners_of(verdict, listener);
+    let responder = first_responder(listeners, |report| runs_mirror(report, mirror)).await?;
+    gather(&responder.listener, Some(mirror)).await.ok()
+}
+
+/// The line in place of the partitions of the other site.
+fn out_of_reach(verdict: &Verdict) -> String {
+    let from = &verdict.source.name;
+    let to = &verdict.destination.name;
+    let cause = match verdict.processes.as_deref() {
+        _ if verdict.destination.answers == Some(false) => {
+            format!("{to} does not answer. Next: truemirror status")
+        }
+        Some([]) => format!("truemirror does not run at {to}. Next: truemirror status"),
+        Some(_) | None => {
+            format!("this host reaches no process at {to}. Run there: truemirror describe")
+        }
+    };
+    format!("The copy from {from} to {to} is not shown: {cause}\n")
+}

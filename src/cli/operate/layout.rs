@@ -1,0 +1,80 @@
+//! Lays a text out beside its label. Must not change a word, nor break a command.
+
+const LABEL_WIDTH: usize = 10;
+
+/// With its label, a line has 120 characters.
+const TEXT_WIDTH: usize = 110;
+
+/// The commands that remedies name. Behind "truemirror", any other word is prose.
+const VERBS: [&str; 12] = [
+    "check", "describe", "failover", "plan", "recover", "replay", "resume", "reverse", "run",
+    "start", "status", "switch",
+];
+
+/// Without a final line feed. Further lines begin below the first one.
+pub(super) fn labelled(label: &str, text: &str) -> String {
+    let lines: Vec<_> = text.lines().flat_map(wrapped).collect();
+    let line_break = format!("\n{:LABEL_WIDTH$}", "");
+    format!("{label:LABEL_WIDTH$}{}", lines.join(&line_break))
+}
+
+fn wrapped(line: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in unbreakable_parts(line) {
+        match lines.last_mut() {
+            Some(last) if last.chars().count() + word.chars().count() < TEXT_WIDTH => {
+                last.extend([" ", word]);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+/// The words of a line. A command is one part, which reaches to the end of the line.
+fn unbreakable_parts(mut line: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    while let Some((word, rest)) = line.split_once(' ') {
+        let next_word = rest.split(' ').next().unwrap_or_default();
+        let is_tool = word.starts_with("kafka-") && next_word.starts_with("--");
+        if is_tool || (word == "truemirror" && VERBS.contains(&next_word)) {
+            break;
+        }
+
+        parts.push(word);
+        line = rest;
+    }
+
+    parts.push(line);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prose_is_wrapped_and_a_command_is_not() {
+        let long = "x".repeat(99);
+        let recover = format!("truemirror recover --mirror m --topics {long}");
+        let tool = format!("kafka-acls.sh --add --group '{long}  b'");
+
+        for (text, expected) in [
+            ("a\nb".to_owned(), "a|b".to_owned()),
+            (
+                format!("{long} truemirror is"),
+                format!("{long} truemirror|is"),
+            ),
+            (
+                format!("{long} truemirror check"),
+                format!("{long}|truemirror check"),
+            ),
+            (format!("retry: {recover}"), format!("retry:|{recover}")),
+            (format!("grant: {tool}\nb"), format!("grant:|{tool}|b")),
+            (tool.clone(), tool),
+        ] {
+            let lines = expected.replace('|', "\n          ");
+            assert_eq!(labelled("TASK", &text), format!("TASK      {lines}"));
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! The head of `status`: the active cluster, its standby, and the effect of a switch or a failover.
+//! Must not judge a cluster.
+
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
+use truemirror_terminal::output::counted;
+
+use super::commit_age;
+use super::layout::labelled;
+
+const REFUSED: &str = "would be refused now";
+
+pub(super) fn both_active(verdict: &Verdict) -> String {
+    let rows = [
+        labelled("Active", &format!("{}: CONFLICT", both_clusters(verdict))),
+        labelled("Standby", "none"),
+        labelled("Switch", REFUSED),
+        labelled("Failover", "would not end the conflict"),
+    ];
+    rows.join("\n")
+}
+
+pub(super) fn direction(verdict: &Verdict) -> String {
+    let Verdict {
+        mirror,
+        source,
+        destination,
+        ..
+    } = verdict;
+    let active = |cluster, topics| {
+        labelled(
+            "Active",
+            &format!("{}, {}", with_health(cluster), counted(topics, "topic")),
+        )
+    };
+    let last = verdict.last_command.as_ref().map(last_command);
+
+    let mut rows = Vec::new();
+    if verdict.stands_by() {
+        let standby =
+            format!("none: mirror {mirror} is stopped. To print the way back: truemirror reverse");
+        rows.push(active(destination, destination.active_topics));
+        rows.push(labelled("Standby", &standby));
+        rows.extend(last);
+    } else if has_unknown_roles(verdict) {
+        rows.push(labelled("Active", "unknown"));
+        rows.push(labelled("Clusters", &both_clusters(verdict)));
+        rows.push(labelled("Switch", REFUSED));
+    } else {
+        let standby = match verdict.pair {
+            Some(_) => with_health(destination),
+            None => format!("{}, by mirror {mirror}", with_health(destination)),
+        };
+        rows.push(active(
+            source,
+            source.active_topics.max(verdict.topics.len()),
+        ));
+        rows.push(labelled("Standby", &standby));
+        rows.extend(last);
+        rows.push(labelled("Switch", &switch(verdict)));
+        rows.push(labelled("Failover", &failover(verdict)));
+        rows.push(labelled("Commits", &commit_age::in_words(verdict)));
+    }
+    rows.join("\n")
+}
+
+/// True if no record that was read gives a pair its direction, and a silent cluster may have one.
+fn has_unknown_roles(verdict: &Verdict) -> bool {
+    verdict.pair.is_some() && verdict.source.active_topics == 0 && verdict.has(Code::ClusterSilent)
+}
+
+fn both_clusters(verdict: &Verdict) -> String {
+    let mut names = [&verdict.source, &verdict.destination].map(with_health);
+    names.sort();
+    names.join(" and ")
+}
+
+fn with_health(cluster: &ClusterState) -> String {
+    match cluster.answers {
+        Some(false) if cluster.is_hindered => format!("{} (ALIVE, BUT NOT USABLE)", cluster.name),
+        Some(false) => format!("{} (DOES NOT ANSWER)", cluster.name),
+        Some(true) | None => cluster.name.clone(),
+    }
+}
+
+fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
+    labelled("Last", &format!("{} to {to} at {time}", kind.name()))
+}
+
+fn switch(verdict: &Verdict) -> String {
+    let severities = verdict.findings.iter().map(|finding| finding.severity);
+    match severities.min() {
+        Some(Severity::Obstacle) => REFUSED.to_owned(),
+        Some(Severity::Wait) => "would have to wait".to_owned(),
+        _ => format!(
+            "would work now: truemirror switch {}",
+            verdict.flags_for_all()
+        ),
+    }
+}
+
+/// Names no command: the finding about a dead cluster has it.
+fn failover(verdict: &Verdict) -> String {
+    let standby = &verdict.destination.name;
+    if verdict.destination.answers == Some(false) {
+        return format!("is not possible without {standby}");
+    }
+
+    let loss = match &verdict.loss {
+        Some(loss) if loss.most_records == Some(0) => "would lose no record now".to_owned(),
+        Some(loss) => format!("would lose {}", loss.text),
+        None => loss_by_older_version(verdict),
+    };
+    if verdict.has(Code::NoProcess) {
+        format!("needs truemirror at {standby}, and {loss}")
+    } else {
+        loss
+    }
+}
+
+/// Version 0.3.0 sends only the distance of the log ends. It does not prove that the logs agree.
+fn loss_by_older_version(verdict: &Verdict) -> String {
+    if verdict.findings.iter().any(Finding::leaves_topics_out) {
+        return "would leave topics behind".to_owned();
+    }
+
+    match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
+        Some(lag) => format!(
+            "would lose {} by the ends of the logs (the process has an older version, which \
+             compares no records)",
+            counted(lag, "record")
+        ),
+        None => "would lose an unknown number of records".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_readiness::CommandKind;
+
+    use super::*;
+
+    #[test]
+    fn the_lag_of_an_older_version_is_shown_as_its_loss() {
+        let undecided = Finding::new(Severity::Obstacle, Code::Undecided, "", "");
+        for (lag, findings, words) in [
+            (Some(7), vec![], "would lose 7 records by the ends"),
+            (Some(0), vec![undecided], "would leave topics behind"),
+            (None, vec![], "an unknown number of records"),
+        ] {
+            let text = direction(&Verdict {
+                lag,
+                findings,
+                ..Verdict::default()
+            });
+            assert!(text.contains(words), "{text}");
+        }
+    }
+
+    /// A healthy pair after a failover to us.
+    fn pair() -> Verdict {
+        let cluster = |name: &str, active_topics| ClusterState {
+            name: name.to_owned(),
+            answers: Some(true),
+            active_topics,
+            ..ClusterState::default()
+        };
+        Verdict {
+            pair: Some("eu-to-us".to_owned()),
+            source: cluster("us", 2),
+            destination: cluster("eu", 0),
+            copies_commits: Some(true),
+            last_command: Some(LastCommand {
+                kind: CommandKind::Failover,
+                to: "us".to_owned(),
+                time: "2026-12-31T00:55:44Z".to_owned(),
+            }),
+            ..Verdict::default()
+        }
+    }
+
+    fn obstruct(verdict: &mut Verdict, code: Code) {
+        verdict.findings = vec![Finding::new(Severity::Obstacle, code, "", "")];
+    }
+
+    #[test]
+    fn each_situation_of_a_pair_has_its_row() {
+        let cases: [(fn(&mut Verdict), _); 9] = [
+            (
+                |_| {},
+                "Standby   eu\nLast      failover to us at 2026-12-31T00:55:44Z\n",
+            ),
+            (|_| {}, "age at eu: truemirror has not measured it yet"),
+            (
+                |pair| pair.destination.answers = Some(false),
+                "Failover  is not possible without eu\n",
+            ),
+            (
+                |pair| pair.source.answers = Some(false),
+                "age at eu: truemirror cannot ask us",
+            ),
+            (
+                |pair| pair.copies_commits = Some(false),
+                "Commits   are not copied to eu",
+            ),
+            (
+                |pair| pair.copies_commits = None,
+                "age at eu: no process there tells it",
+            ),
+            (
+                |pair| obstruct(pair, Code::NoProcess),
+                "Failover  needs truemirror at eu",
+            ),
+            (
+                |pair| obstruct(pair, Code::TopicPaused),
+                "age at eu: not all topics are being copied",
+            ),
+            (
+                |pair| {
+                    pair.source.active_topics = 0;
+                    obstruct(pair, Code::ClusterSilent);
+                },
+                "Active    unknown\nClusters  eu and us\n",
+            ),
+        ];
+        for (change, expected) in cases {
+            let mut verdict = pair();
+            change(&mut verdict);
+
+            let text = direction(&verdict);
+            assert!(text.contains(expected), "{expected} in {text}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The findings about FAILED partitions: repairs that run, and failures that need an operator.
+//! Must not group the topics: `topics` does.
+
+use std::sync::Arc;
+
+use truemirror_domain::reasons::{Code, Label, Reason, RepairObstacle};
+
+use crate::Finding;
+use crate::Severity::Obstacle;
+use crate::view::MirrorView;
+use crate::words::in_words;
+
+impl MirrorView<'_> {
+    pub(crate) fn repair_finding(&self, topics: &[Arc<str>]) -> Finding {
+        let text = format!(
+            "{} differs from {} in {}, and is being repaired",
+            self.destination.name,
+            self.source.name,
+            in_words(topics)
+        );
+        let remedy = if self.has_no_process() {
+            self.run_step()
+        } else {
+            let describe = self.describe_command();
+            format!("nothing: the repair runs by itself. To watch it: {describe}")
+        };
+        Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+    }
+
+    /// One finding for all `topics` with the code of `reason`, which is that of `partition`.
+    pub(crate) fn failure_finding(
+        &self,
+        partition: &str,
+        reason: &Reason,
+        topics: &[Arc<str>],
+    ) -> Finding {
+        let source = self.source.name;
+        let destination = self.destination.name;
+
+        let difference = reason.cause.as_ref().or(reason.label.as_ref());
+        let step = if difference == Some(&Label::Known(Code::ForeignWriter)) {
+            format!("move the producers from {destination} to {source}")
+        } else {
+            "remove the cause".to_owned()
+        };
+        let recover = format!("{step}, then retry: {}", self.command("recover", topics));
+
+        let (facts, remedy) = match (reason.code(), reason.obstacle.as_deref()) {
+            (_, Some(RepairObstacle::Waits(obstacle))) => (
+                format!(
+                    "{}\nthe repair waits at an obstacle: {obstacle}",
+                    reason.facts
+                ),
+                "remove this obstacle if it lasts; the repair then goes on by itself".to_owned(),
+            ),
+            (Some(code), _) if code.ends_by_repair() => (
+                reason.facts.clone(),
+                format!("{step}; the repair of {destination} runs by itself"),
+            ),
+            // Of the stored reasons, only a difference has its remedy as a part.
+            _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => (
+                reason.facts.clone(),
+                format!(
+                    "delete no topic at {destination} by hand: it can have records that {source} \
+                     lacks\nset on_divergence = \"recreate\" or \"truncate\", which save them \
+                     first unless rescue = false\nor {recover}"
+                ),
+            ),
+            _ => (reason.message(), recover),
+        };
+
+        let text = format!(
+            "the copy of {} from {source} to {destination} stands still\n\
+             {partition} is FAILED: {facts}",
+            in_words(topics)
+        );
+        Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+    }
+}

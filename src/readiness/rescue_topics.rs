@@ -1,0 +1,163 @@
+//! The tasks for rescue topics whose records nobody has replayed. Must not read these records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::time::timeout;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::replay::choice::LeftOut;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::applications::application_of;
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
+use truemirror_rescue::replay::{Journal, Reach, Site};
+
+use crate::Severity::Task;
+use crate::first_copy::sum_of_ends;
+use crate::view::MirrorView;
+use crate::words::{TOPICS_IN_COMMAND, in_command};
+use crate::{Depth, Finding, Inspector};
+
+struct RescueTopic {
+    name: Arc<str>,
+    /// The topic that had the records.
+    topic: Arc<str>,
+    records: i64,
+}
+
+/// True while a repair saves records in this rescue topic. A replay must wait for its end.
+fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
+    record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
+}
+
+impl Inspector {
+    /// The recorded rescue topics of a cluster, if the inspection asks for topics by name. A list
+    /// of all topics proves no deletion, because it also lacks the hidden ones.
+    pub(crate) fn rescue_topics_to_find(&self, side: Side, depth: Depth) -> Vec<Arc<str>> {
+        let records = match (depth, side, &self.pairing) {
+            (Depth::Contact, Side::Source, Some(pairing)) => pairing.their_topics(),
+            (Depth::Contact, Side::Destination, _) => {
+                self.states.topics(&self.mirror.name.as_str().into())
+            }
+            _ => return Vec::new(),
+        };
+        records
+            .into_values()
+            .filter_map(|record| record.rescue_topic)
+            .collect()
+    }
+}
+
+impl MirrorView<'_> {
+    pub(crate) async fn rescue_topics(
+        &self,
+        records: &BTreeMap<Arc<str>, TopicValue>,
+        acknowledged: &BTreeSet<Arc<str>>,
+    ) -> Vec<Finding> {
+        let listing = self.destination.listing.iter();
+        let mut rescued_topics = BTreeMap::new();
+        for name in listing.flat_map(|listing| listing.topics.keys()) {
+            if let Some(topic) = rescued_topic(name, records.keys())
+                && (records.contains_key(topic) || self.inspector.selector.selects_name(topic))
+                && !acknowledged.contains(name)
+                && !records
+                    .get(topic)
+                    .is_some_and(|record| is_being_written(name, record))
+            {
+                rescued_topics.insert(Arc::clone(name), topic);
+            }
+        }
+        if rescued_topics.is_empty() {
+            return Vec::new();
+        }
+
+        let names: Vec<_> = rescued_topics.keys().cloned().collect();
+        let (all_ends, journal) =
+            tokio::join!(self.destination.high_watermarks(&names), self.replays());
+
+        let mut to_replay = Vec::new();
+        let mut findings = Vec::new();
+        for (name, topic) in rescued_topics {
+            let topic_id = self.destination.topic_id(&name).unwrap_or_default();
+            if let Some(count) = all_ends.get(&name).map(sum_of_ends)
+                && !journal.is_complete(&name, topic_id, count)
+            {
+                let rescue = RescueTopic {
+                    name,
+                    topic: topic.into(),
+                    records: count,
+                };
+                match application_of(topic) {
+                    Some(application) => {
+                        let cause = LeftOut::Internal(application);
+                        let advice = format!("do not send them again: {cause}");
+                        findings.push(self.rescue_task(&[rescue], &advice));
+                    }
+                    None => to_replay.push(rescue),
+                }
+            }
+        }
+
+        for rescues in to_replay.chunks(TOPICS_IN_COMMAND) {
+            findings.push(self.rescue_task(rescues, &self.replay_step(rescues)));
+        }
+        findings
+    }
+
+    /// The journals of both clusters. If one cannot be read, the tasks of its replays stay.
+    async fn replays(&self) -> Journal {
+        let mut journal = Journal::default();
+        for facts in [self.source, self.destination] {
+            if facts.topic_id(JOURNAL_TOPIC).is_some() {
+                let site = Site {
+                    name: facts.name.into(),
+                    cluster: facts.cluster.clone(),
+                };
+                let reading = journal.read_at(&site, Reach::Decided);
+                timeout(facts.time_limit, reading).await.ok();
+            }
+        }
+        journal
+    }
+
+    fn replay_step(&self, rescues: &[RescueTopic]) -> String {
+        let mut topics: Vec<_> = rescues
+            .iter()
+            .map(|rescue| Arc::clone(&rescue.topic))
+            .collect();
+        topics.dedup();
+
+        let command = match self.pairing {
+            Some(pairing) if pairing.names.is_one_file => {
+                format!("truemirror replay --topics {}", in_command(&topics))
+            }
+            Some(_) | None => self.command("replay", &topics),
+        };
+        format!("send them to the active cluster: {command}")
+    }
+
+    fn rescue_task(&self, rescues: &[RescueTopic], advice: &str) -> Finding {
+        let counted = |count| format!("{count} record{}", if count == 1 { "" } else { "s" });
+
+        let counts = rescues.iter().map(|rescue| rescue.records);
+        let mut text = format!(
+            "the repair of {} has saved {} that {} never got",
+            self.destination.name,
+            counted(counts.fold(0, i64::saturating_add)),
+            self.source.name
+        );
+        for RescueTopic { name, records, .. } in rescues {
+            text.push_str(&format!("\nrescue topic {name} has {}", counted(*records)));
+        }
+
+        let names: Vec<_> = rescues
+            .iter()
+            .map(|rescue| Arc::clone(&rescue.name))
+            .collect();
+        let remedy = format!(
+            "{advice}\nif nobody needs them, delete each rescue topic, or dismiss this task: {}",
+            self.command("recover", &names)
+        );
+        Finding::new(Task, Code::RescueTopic, text, remedy)
+    }
+}
