@@ -80,8 +80,8 @@ impl MirrorService {
         }
         if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_obstacle) {
             let message = format!(
-                "the switch is refused, and nothing was changed: {}; {}",
-                obstacle.text, obstacle.remedy
+                "the switch is refused, and nothing was changed: {}",
+                obstacle.in_one_line()
             );
             return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
         }

@@ -30,9 +30,11 @@ type Outcomes = BTreeMap<Arc<str>, Result<(), CallError>>;
 /// The topics of one stop, each with what the stop must still copy of it.
 type StoppedTopics = Vec<(Arc<str>, Option<Addition>)>;
 
-fn destination_unlisted() -> CallError {
-    let message = "the destination does not list its topics, so the stop may have left some of \
-                   them out; repeat the command";
+fn destination_unlisted(destination: &str) -> CallError {
+    let message = format!(
+        "{destination} does not list its topics, so the failover may have left some of them out; \
+         repeat the command"
+    );
     CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message)
 }
 
@@ -130,7 +132,7 @@ impl MirrorService {
             let destination = pairing
                 .list_destination()
                 .await
-                .ok_or_else(destination_unlisted)?;
+                .ok_or_else(|| destination_unlisted(&pairing.names.destination))?;
             let promoting = command.insert(Command {
                 now_ms,
                 is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),

@@ -195,8 +195,9 @@ async fn check_turn(
         return Ok(already_switched);
     };
     let message = format!(
-        "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror \
-         describe says why"
+        "{} is active for topic {topic}, but its copy to {} has not begun. To see why, run: \
+         truemirror status",
+        pairing.names.source, pairing.names.destination
     );
     Err(CallError::new(
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

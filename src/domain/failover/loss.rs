@@ -101,8 +101,16 @@ impl Loss {
         self.time().is_some_and(|time| time <= limit)
     }
 
-    /// A phrase such as "at most 12 records from the last 2 s".
+    /// The [amount](Self::amount), and the reason if it has no upper bound.
     pub fn in_words(self, clusters: BySide<&str>) -> String {
+        match self.unknown {
+            Some(reason) => format!("{} ({})", self.amount(), reason.in_words(clusters)),
+            None => self.amount(),
+        }
+    }
+
+    /// A phrase such as "at most 12 records from the last 2 s".
+    pub fn amount(self) -> String {
         let noun = |count| if count == 1 { "record" } else { "records" };
         let mut words = match (self.records.least, self.records.most) {
             (_, Some(0)) => return "no record".to_owned(),
@@ -119,9 +127,6 @@ impl Loss {
                 let longest = rounded_up(longest);
                 words.push_str(&format!(", or {longest} in new topics and partitions"));
             }
-        }
-        if let Some(reason) = self.unknown {
-            words.push_str(&format!(" ({})", reason.in_words(clusters)));
         }
         words
     }
@@ -158,8 +163,8 @@ impl Unknown {
     pub fn in_words(self, clusters: BySide<&str>) -> String {
         let words = match self {
             Self::StatesUnread => "a state topic is not read to its end",
-            Self::SourceSilent => "no answer from the source",
-            Self::DestinationSilent => "no answer from the destination",
+            Self::SourceSilent => return format!("no answer from {}", clusters.source),
+            Self::DestinationSilent => return format!("no answer from {}", clusters.destination),
             Self::OtherSource => {
                 return format!(
                     "{} is another cluster than the one that was copied to {}",
@@ -167,10 +172,10 @@ impl Unknown {
                 );
             }
             Self::OtherPrefix => "the copies were begun with another topic prefix",
-            Self::TopicsLeftOut => "the mirror does not copy all of its topics",
+            Self::TopicsLeftOut => "some topics are not copied",
             Self::NoLeader => "no answer from the leader of a partition",
-            Self::NotCopied => "the mirror was not copying a topic",
-            Self::NotCompared => "a copy may differ from its source",
+            Self::NotCopied => "a topic was not being copied",
+            Self::NotCompared => "a copy may differ from its original",
             Self::Unreported => "no report from the process that had a partition",
             Self::TooManyPartitions => "too many partitions for one result",
         };

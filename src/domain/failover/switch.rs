@@ -89,6 +89,8 @@ pub enum Task {
 /// A switch before its stop. Times count from the start of the switch.
 #[derive(Debug)]
 pub struct Progress {
+    /// The name of the source in reasons.
+    source: String,
     step: SwitchStep,
     fence: bool,
     timeout: Duration,
@@ -126,19 +128,19 @@ impl<'l> Laggards<'l> {
         Some(Self { names, ends })
     }
 
-    fn undecided_reason(&self) -> String {
+    fn undecided_reason(&self, source: &str) -> String {
         let Self { names, ends } = self;
         format!(
-            "{names} has an open transaction or unreplicated records at the source from offset {}; \
+            "{names} has an open transaction or unreplicated records at {source} from offset {}; \
              end the transaction, or wait for its transaction.timeout.ms",
             ends.stable
         )
     }
 
-    fn unequal_reason(&self) -> String {
+    fn unequal_reason(&self, source: &str) -> String {
         let Self { names, ends } = self;
         format!(
-            "the copy of {names} ends at offset {}, the source at {}",
+            "the copy of {names} ends at offset {}, {source} at {}",
             ends.copied, ends.end
         )
     }
@@ -146,8 +148,9 @@ impl<'l> Laggards<'l> {
 
 impl Progress {
     /// Begins, or goes on from the recorded step.
-    pub fn new(recorded: SwitchStep, options: &SwitchOptions, now: Duration) -> Self {
+    pub fn new(recorded: SwitchStep, options: &SwitchOptions, source: &str, now: Duration) -> Self {
         Self {
+            source: source.to_owned(),
             step: recorded.min(SwitchStep::Quiet),
             fence: options.fence,
             timeout: options.timeout,
@@ -254,9 +257,12 @@ impl Progress {
         let undecided = Laggards::find(logs, |name, ends| ends.stable < goal(name));
         let uncopied = Laggards::find(logs, |name, ends| ends.copied < goal(name));
         let reason = match (undecided, uncopied) {
-            (Some(undecided), _) => undecided.undecided_reason(),
+            (Some(undecided), _) => undecided.undecided_reason(&self.source),
             (None, Some(uncopied)) => {
-                format!("the lag is too large: {}", uncopied.unequal_reason())
+                format!(
+                    "the lag is too large: {}",
+                    uncopied.unequal_reason(&self.source)
+                )
             }
             (None, None) => {
                 self.reason = None;
@@ -287,7 +293,7 @@ impl Progress {
 
         if let Some(undecided) = Laggards::find(&logs, |_, ends| ends.stable < ends.end) {
             self.step = SwitchStep::Quiet;
-            return self.wait(undecided.undecided_reason());
+            return self.wait(undecided.undecided_reason(&self.source));
         }
 
         let quiet_time = if self.fence { SETTLE } else { QUIET };
@@ -301,7 +307,7 @@ impl Progress {
             |ends: &SwitchEnds| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
         if let Some(unequal) = Laggards::find(&logs, |_, ends| differs(ends)) {
             self.step = SwitchStep::Records;
-            return self.wait(unequal.unequal_reason());
+            return self.wait(unequal.unequal_reason(&self.source));
         }
 
         self.copy_commits_or_stop(&logs, now)
@@ -322,7 +328,8 @@ impl Progress {
             "stop its producers, or add --fence"
         };
         self.wait(format!(
-            "the source still gets records in {names}; {remedy}"
+            "{} still gets records in {names}; {remedy}",
+            self.source
         ))
     }
 
@@ -385,7 +392,7 @@ mod tests {
             timeout: ms(60_000),
             ..SwitchOptions::default()
         };
-        Progress::new(step, &options, Duration::ZERO)
+        Progress::new(step, &options, "eu", Duration::ZERO)
     }
 
     /// Reads the last stable offset, the log end and the end of the copy.
@@ -526,7 +533,7 @@ mod tests {
         assert_eq!(read(&mut switch, 5_000, [2; 3]), Task::CopyCommits);
         assert_eq!(switch.step(), Commits);
         let task = read(&mut switch, 60_000, [3; 3]);
-        assert!(gives_up(&task, "still gets records in t-0"), "{task:?}");
+        assert!(gives_up(&task, "eu still gets records in t-0"), "{task:?}");
     }
 
     #[test]

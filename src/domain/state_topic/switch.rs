@@ -62,13 +62,13 @@ impl SwitchStep {
     pub fn words(self, fence: bool) -> &'static str {
         match self {
             Self::Check => "check",
-            Self::Quiet if fence => "deny writes at the source",
-            Self::Quiet => "wait until the source is quiet",
+            Self::Quiet if fence => "set the write fence",
+            Self::Quiet => "wait for the last writes",
             Self::Records => "copy the last records",
             Self::Commits => "copy the last commits",
             Self::Compare => "compare the ends of both logs",
-            Self::Stop => "stop",
-            Self::Writable => "make the destination writable",
+            Self::Stop => "end the copying",
+            Self::Writable => "make the topics writable",
             Self::Done => "done",
             Self::GivingUp => "give up",
             Self::GivenUp => "given up",

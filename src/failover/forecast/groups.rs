@@ -31,8 +31,13 @@ pub(super) async fn read_repeats(
 
     let mut at_source = BrokerGroups::default();
     for (broker, response) in responses {
-        let groups = response
-            .map_err(|error| format!("groups of source broker {broker}: {}", chain(&error)))?;
+        let groups = response.map_err(|error| {
+            format!(
+                "groups of broker {broker} at {}: {}",
+                context.source.name(),
+                chain(&error)
+            )
+        })?;
         at_source.offsets.extend(groups.offsets);
         at_source.shares.extend(groups.shares);
     }
@@ -80,8 +85,13 @@ async fn read_same_groups(
 
     let mut offsets = BTreeMap::new();
     for (broker, response) in by_broker.keys().zip(responses) {
-        let groups = response
-            .map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))?;
+        let groups = response.map_err(|error| {
+            format!(
+                "groups of broker {broker} at {}: {}",
+                destination.name(),
+                chain(&error)
+            )
+        })?;
         offsets.extend(groups);
     }
     Ok(offsets)
@@ -95,13 +105,14 @@ fn repeats(
 ) -> Result<Vec<Repeat>, String> {
     let mut repeats = Vec::new();
     for (group, offsets) in at_source.offsets {
-        let source = &offsets.map_err(|code| format!("group {group} at the source: {code}"))?;
+        let source =
+            &offsets.map_err(|code| format!("group {group} at the active cluster: {code}"))?;
         let destination = match at_destination.get(&group) {
             Some(Ok(offsets)) => offsets,
-            Some(Err(code)) => return Err(format!("group {group} at the destination: {code}")),
+            Some(Err(code)) => return Err(format!("group {group} at the standby: {code}")),
             // The destination is too old for share groups, so nothing is copied for them.
             None if at_source.shares.contains(&group) => continue,
-            None => return Err(format!("group {group}: the destination does not answer")),
+            None => return Err(format!("group {group}: the standby does not answer")),
         };
 
         let commits = BySide {
@@ -223,8 +234,8 @@ mod tests {
     fn unreadable_commits_make_the_figure_unknown() {
         let denied = || Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         let cases = [
-            (denied(), Some(commit(Some(1))), "at the source"),
-            (commit(Some(1)), Some(denied()), "at the destination"),
+            (denied(), Some(commit(Some(1))), "at the active cluster"),
+            (commit(Some(1)), Some(denied()), "at the standby"),
             (commit(Some(1)), None, "does not answer"),
         ];
         for (source, destination, expected) in cases {

@@ -115,8 +115,8 @@ impl Forecaster {
                 destination,
             }),
             (Ok(Err(error)), _) | (_, Ok(Err(error))) => Err(chain(&error).to_string()),
-            (Err(_), _) => Err("the source does not answer".to_owned()),
-            (_, Err(_)) => Err("the destination does not answer".to_owned()),
+            (Err(_), _) => Err(format!("{} does not answer", context.source.name())),
+            (_, Err(_)) => Err(format!("{} does not answer", context.destination.name())),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use tokio::time::sleep;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
@@ -51,9 +51,13 @@ impl Switcher {
         let partitions = partitions.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
 
         let context = self.context();
-        let (losses, repeats, writes, producers, source_groups, destination_groups) = tokio::join!(
+        let fence = options
+            .fence
+            .then(|| Box::pin(self.fence.hand_over_forecast()));
+        let (losses, repeats, fence, writes, producers, source_groups, destination_groups) = tokio::join!(
             self.losses(topics),
             self.share_group_warning(topics),
+            OptionFuture::from(fence),
             self.growing_topics(&partitions.mirroring),
             self.active_producers(&partitions.mirroring),
             self.groups_with_members(&context.source, topics),
@@ -61,10 +65,13 @@ impl Switcher {
         );
 
         let sections = [
-            ("writes", writes),
-            ("producers", producers),
-            ("groups at the source", source_groups),
-            ("groups at the destination", destination_groups),
+            ("writes".to_owned(), writes),
+            ("producers".to_owned(), producers),
+            (format!("groups at {}", self.source_name()), source_groups),
+            (
+                format!("groups at {}", self.destination_name()),
+                destination_groups,
+            ),
         ];
         let mut lines = Vec::new();
         for (subject, section) in sections {
@@ -86,8 +93,15 @@ impl Switcher {
             ));
         }
 
-        let warnings = losses.into_iter().chain(repeats);
-        lines.extend(warnings.map(|warning| format!("WARNING: {warning}")));
+        let warnings: Vec<_> = losses
+            .into_iter()
+            .chain(repeats)
+            .chain(fence.flatten())
+            .collect();
+        if lines.is_empty() && !warnings.is_empty() {
+            lines.push("none".to_owned());
+        }
+        lines.extend(warnings.iter().map(|warning| format!("WARNING: {warning}")));
         Ok(lines)
     }
 
@@ -117,7 +131,7 @@ impl Switcher {
         cluster: &Cluster,
         topics: &[Arc<str>],
     ) -> Result<Vec<String>, String> {
-        let side = cluster.side();
+        let name = cluster.name();
         let request_timeout = self.context().request_timeout;
         let error_text = |error: GroupCallError| chain(&error).to_string();
 
@@ -150,7 +164,7 @@ impl Switcher {
                 if !consumed_topics.is_empty() {
                     let group = in_prose(&group);
                     lines.push(format!(
-                        "group {group} has members at the {side}: {}",
+                        "group {group} has members at {name}: {}",
                         in_words(&consumed_topics)
                     ));
                 }

@@ -34,6 +34,14 @@ impl Switcher {
         &self.lister.context
     }
 
+    pub(super) fn source_name(&self) -> &str {
+        self.context().source.name()
+    }
+
+    pub(super) fn destination_name(&self) -> &str {
+        self.context().destination.name()
+    }
+
     /// Checks the rights for the write fence, the elections and the commits. For the commits it
     /// runs an ordinary round of the group sync.
     pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {

@@ -26,7 +26,12 @@ impl Switcher {
             timeout: TIMEOUT,
             ..options
         };
-        let mut progress = Progress::new(SwitchStep::Check, &options, Duration::ZERO);
+        let mut progress = Progress::new(
+            SwitchStep::Check,
+            &options,
+            self.source_name(),
+            Duration::ZERO,
+        );
         let (checked, active) = tokio::join!(
             timeout(
                 TIMEOUT,
@@ -39,7 +44,8 @@ impl Switcher {
             result.obstacle = Some(obstacle.into());
         }
 
-        let active = active.unwrap_or_else(|_| Err("the source responds too slowly".to_owned()));
+        let active =
+            active.unwrap_or_else(|_| Err(format!("{} answers too slowly", self.source_name())));
         let active = active.unwrap_or_else(|reason| vec![format!("unknown: {reason}")]);
         result.active = active.into_iter().map(Arc::from).collect();
         result
@@ -107,7 +113,7 @@ mod tests {
             timeout: TIMEOUT,
             ..SwitchOptions::default()
         };
-        Progress::new(SwitchStep::Check, &options, Duration::ZERO)
+        Progress::new(SwitchStep::Check, &options, "eu", Duration::ZERO)
     }
 
     #[test]

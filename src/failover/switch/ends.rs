@@ -29,8 +29,8 @@ pub(super) async fn read_offsets(
     for (partition, response) in responses {
         let [offset] = response.map_err(|error| {
             cluster.request_refresh();
-            let side = cluster.side();
-            format!("the {side} gives no end of {partition}: {}", chain(&error))
+            let name = cluster.name();
+            format!("{name} gives no end of {partition}: {}", chain(&error))
         })?;
         offsets.insert(partition, offset);
     }
@@ -39,12 +39,14 @@ pub(super) async fn read_offsets(
 
 /// Runs requests to the source, within the time after which a stop takes a source for dead.
 pub(super) async fn ask_source<T>(
+    source: &Cluster,
     requests: impl Future<Output = Result<T, String>>,
 ) -> Result<T, Event> {
     match timeout(SILENT, requests).await {
         Ok(response) => response.map_err(Event::Silent),
         Err(_) => Err(Event::Silent(format!(
-            "the source did not respond within {SILENT:?}"
+            "{} did not answer within {SILENT:?}",
+            source.name()
         ))),
     }
 }
@@ -57,7 +59,7 @@ pub(super) async fn read_ends(
     let read = |cluster, kind| read_offsets(cluster, partitions, kind, context.request_timeout);
 
     // The log end is read after the last stable offset. If both are equal, no record was undecided.
-    let at_source = ask_source(async {
+    let at_source = ask_source(&context.source, async {
         let stable_offsets = read(&context.source, LastStable).await?;
         let log_ends = read(&context.source, LogEnd).await?;
         Ok((stable_offsets, log_ends))

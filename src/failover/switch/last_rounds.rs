@@ -5,7 +5,7 @@ use truemirror_domain::status::JobName;
 use truemirror_sync::jobs::RoundError;
 
 /// Returns the event of the first failure that holds up the switch: a retriable one, or one about
-/// ACLs. Each earlier failure is added to `warnings`, unless it is there already.
+/// ACLs. Each earlier failure is added to `warnings`.
 pub(super) fn check_failures(
     failures: impl IntoIterator<Item = (JobName, RoundError)>,
     warnings: &mut Vec<String>,
@@ -26,9 +26,7 @@ pub(super) fn check_failures(
                 "{message}; or leave these ACLs out of [mirror.acls]"
             )));
         }
-        if !warnings.contains(&message) {
-            warnings.push(message);
-        }
+        warnings.push(message);
     }
     Ok(())
 }
@@ -59,18 +57,5 @@ mod tests {
             };
             assert_eq!(outcome, expected, "{job:?} {error:?}");
         }
-    }
-
-    #[test]
-    fn a_repeated_failure_is_one_warning() {
-        let failure = (JobName::Quotas, RoundError::Failed("why".to_owned()));
-        let mut warnings = Vec::new();
-
-        check_failures([], &mut warnings).unwrap();
-        assert!(warnings.is_empty());
-
-        check_failures([failure.clone()], &mut warnings).unwrap();
-        check_failures([failure], &mut warnings).unwrap();
-        assert_eq!(warnings.len(), 1);
     }
 }

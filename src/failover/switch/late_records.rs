@@ -52,10 +52,16 @@ pub(super) async fn late_records_warning(
     let Some(((partition, offset), others)) = late.split_first() else {
         return Ok(None);
     };
+
+    let more = match others.len() {
+        0 => String::new(),
+        count => format!(" (and in {count} more)"),
+    };
     Ok(Some(format!(
-        "the source has got records after the stop, in {partition} from offset {offset} and in {} \
-         more partitions. The destination does not have them; stop their producer",
-        others.len()
+        "{} has got records after the switch, in {partition} from offset {offset}{more}, and {} \
+         lacks them. Stop their producer",
+        context.source.name(),
+        context.destination.name()
     )))
 }
 

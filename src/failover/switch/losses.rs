@@ -23,9 +23,10 @@ impl Switcher {
         let group_warning = match self.uncopied_groups(topics).await {
             Ok(groups) if groups.is_empty() => None,
             Ok(groups) => Some(format!(
-                "[mirror.groups] leaves out {}, so the destination lacks offsets of these groups. \
+                "[mirror.groups] leaves out {}, so {} lacks offsets of these groups. \
                  Their consumers apply auto.offset.reset, and by default skip to the end",
-                abridged(&groups, 5)
+                abridged(&groups, 5),
+                self.destination_name()
             )),
             Err(error) => Some(format!(
                 "truemirror cannot check the offsets of the groups that [mirror.groups] leaves \

@@ -87,9 +87,9 @@ impl Switcher {
         let context = self.context();
         let listing = async {
             let metadata = context.source.refresh(Topics::All).await;
-            metadata.map_err(|error| format!("the source does not respond: {}", chain(&error)))
+            metadata.map_err(|error| chain(&error).to_string())
         };
-        let metadata = ask_source(listing).await?;
+        let metadata = ask_source(&context.source, listing).await?;
 
         context.source_contact.answered();
         self.lister.selector.catch_up(&context.source).await;
@@ -186,7 +186,8 @@ impl Switcher {
         let Some(metadata) = metadata.filter(|metadata| is_same(topic_id, metadata)) else {
             // A broker that has just started may not know the topic yet.
             return Err(Event::Silent(format!(
-                "the source does not show topic {topic}, or has another topic of this name"
+                "{} does not show topic {topic}, or has another topic of this name",
+                self.source_name()
             )));
         };
 

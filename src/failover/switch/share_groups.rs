@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
+use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_share_groups};
@@ -25,11 +26,16 @@ impl Switcher {
         // Another warning names the groups that are not copied.
         self.groups.as_ref()?;
 
+        let names = BySide {
+            source: self.source_name(),
+            destination: self.destination_name(),
+        };
         match self.read_share_groups().await {
-            Ok(groups) => repeats_warning(&groups, topics),
+            Ok(groups) => repeats_warning(&groups, topics, names),
             Err(error) => Some(format!(
-                "truemirror cannot count the finished records that share groups get again at the \
-                 destination: {}",
+                "truemirror cannot count the finished records that share groups get again at \
+                 {}: {}",
+                names.destination,
                 chain(&error)
             )),
         }
@@ -63,7 +69,11 @@ fn most_repeats(progress: &GroupProgress, topics: &[Arc<str>]) -> Option<i64> {
     Some(sum)
 }
 
-fn repeats_warning(groups: &ProgressByGroup, topics: &[Arc<str>]) -> Option<String> {
+fn repeats_warning(
+    groups: &ProgressByGroup,
+    topics: &[Arc<str>],
+    names: BySide<&str>,
+) -> Option<String> {
     let mut counts = Vec::new();
     for (group, progress) in groups {
         let group = in_prose(group);
@@ -78,14 +88,17 @@ fn repeats_warning(groups: &ProgressByGroup, topics: &[Arc<str>]) -> Option<Stri
     }
 
     Some(format!(
-        "share groups can get finished records again at the destination: {}. A group gets none \
-         again if the source reports a lag of 0 for it before the switch, which needs Kafka 4.2",
-        abridged(&counts, NAMED_GROUPS)
+        "share groups can get finished records again at {}: {}. A group gets none \
+         again if {} reports a lag of 0 for it before the switch, which needs Kafka 4.2",
+        names.destination,
+        abridged(&counts, NAMED_GROUPS),
+        names.source
     ))
 }
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
     use truemirror_domain::groups::shares::ShareProgress;
     use truemirror_domain::types::TopicPartition;
     use truemirror_wire::error_code::ErrorCode;
@@ -109,12 +122,12 @@ mod tests {
         let topics = ["jobs".into()];
         let done = repeating(&[("jobs", Some(0)), ("other", Some(9)), ("other", None)]);
         let mut groups = ProgressByGroup::from([("done".into(), done)]);
-        assert_eq!(repeats_warning(&groups, &topics), None);
+        assert_eq!(repeats_warning(&groups, &topics, UNNAMED_CLUSTERS), None);
 
         let busy = repeating(&[("jobs", Some(4)), ("jobs", Some(3))]);
         groups.insert("busy".into(), busy);
         groups.insert("moving".into(), Err(ErrorCode::NOT_COORDINATOR));
-        let warning = repeats_warning(&groups, &topics).unwrap();
+        let warning = repeats_warning(&groups, &topics, UNNAMED_CLUSTERS).unwrap();
         let counts = ": up to 7 in group busy, an unknown number in group moving. ";
         assert!(warning.contains(counts), "{warning}");
     }

@@ -84,7 +84,7 @@ impl Writability {
             .find(|(_, record)| record.desired != DesiredState::Stopped);
         if let Some((topic, _)) = restarted {
             return Self::Never(format!(
-                "topic {topic} was started again after the stop; the other topics stay stopped"
+                "topic {topic} was started again during the switch; the other topics stay switched"
             ));
         }
 
@@ -93,7 +93,9 @@ impl Writability {
         }
 
         match records.iter().find(|(_, record)| record.is_unfinished()) {
-            Some((topic, _)) => Self::NotYet(format!("topic {topic} is being restored")),
+            Some((topic, _)) => {
+                Self::NotYet(format!("topic {topic} does not have its own configs yet"))
+            }
             None => Self::Writable,
         }
     }
@@ -193,7 +195,8 @@ mod tests {
         let stopping = Some((orders_0(), PartitionState::Stopping));
         let not_yet = |reason: &str| Writability::NotYet(reason.to_owned());
         let restarted = Writability::Never(
-            "topic orders was started again after the stop; the other topics stay stopped".into(),
+            "topic orders was started again during the switch; the other topics stay switched"
+                .into(),
         );
 
         let cases = [
@@ -201,9 +204,13 @@ mod tests {
             (
                 held.clone(),
                 None,
-                not_yet("topic orders is being restored"),
+                not_yet("topic orders does not have its own configs yet"),
             ),
-            (denied, None, not_yet("topic orders is being restored")),
+            (
+                denied,
+                None,
+                not_yet("topic orders does not have its own configs yet"),
+            ),
             (held, stopping.clone(), not_yet("orders-0 is STOPPING")),
             (topic(DesiredState::Mirroring), stopping, restarted),
         ];

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use truemirror_coordinator::Unavailable;
-use truemirror_domain::side::Side;
 use truemirror_sync::access::acl_error::AclError;
 use truemirror_sync::jobs::RoundError;
 
@@ -12,55 +11,60 @@ use truemirror_sync::jobs::RoundError;
 pub enum WriteFenceError {
     /// Only an authorizer applies ACLs.
     #[error(
-        "the {0} has no authorizer and cannot deny writes: set authorizer.class.name there, or \
-         stop the producers and switch without --fence"
+        "the active cluster has no authorizer (authorizer.class.name) and cannot deny writes: \
+         stop the producers, and switch without --fence"
     )]
-    NoAuthorizer(Side),
+    NoAuthorizer,
 
     #[error(
-        "ACLs have no effect on clients of the source that log in with IAM: deny \
+        "ACLs have no effect on clients that log in with IAM: deny \
          kafka-cluster:WriteData in their policy, and switch without --fence"
     )]
     Iam,
 
-    #[error("the write fence needs Alter on the source cluster; {remedy}")]
+    #[error("the write fence needs Alter on the cluster; {remedy}")]
     MissingAlter { remedy: String },
 
     #[error(
-        "the write fence would be the first ACL of {} at the source. With \
+        "the write fence would be the first ACL of {} at {cluster}. With \
          allow.everyone.if.no.acl.found=true the first ACL of a topic locks out all its clients, \
          truemirror too. Switch without --fence, or first allow your clients, and then \
          truemirror: {grant}",
         in_words(.topics)
     )]
     FirstAcl {
+        cluster: String,
         topics: Vec<Arc<str>>,
         grant: String,
     },
 
     #[error(
-        "a mirror into the source has not completed its stop of {}, and still has to remove its \
-         ACL that denies Write: wait until that mirror shows STOPPED",
+        "the last switch or failover to {cluster} has not removed its ACL that denies Write on {} \
+         yet: wait until truemirror describe shows STOPPED there",
         in_words(.topics)
     )]
-    EarlierStop { topics: Vec<Arc<str>> },
+    EarlierStop {
+        cluster: String,
+        topics: Vec<Arc<str>>,
+    },
 
     #[error(
-        "cannot set the write fence: the mirror does not copy {} any more",
+        "cannot set the write fence: truemirror does not copy {} any more",
         in_words(.topics)
     )]
     NotMirrored { topics: Vec<Arc<str>> },
 
     /// truemirror changes ACLs only at the cluster that it knows as the mirror's source.
-    #[error("the source has not responded yet, or is another cluster than the mirror began with")]
-    UnconfirmedSource,
+    #[error("{cluster} has not answered yet, or is another cluster than the one that was copied")]
+    UnconfirmedSource { cluster: String },
 
     #[error(
-        "cannot remove the write fence, so producers cannot write to {} at the source: {cause}. \
+        "cannot remove the write fence, so producers cannot write to {} at {cluster}: {cause}. \
          truemirror retries. To remove it yourself: {command}",
         in_words(.topics)
     )]
     NotRemoved {
+        cluster: String,
         topics: Vec<Arc<str>>,
         cause: Box<Self>,
         command: String,
@@ -77,7 +81,7 @@ pub enum WriteFenceError {
 impl From<AclError> for WriteFenceError {
     fn from(error: AclError) -> Self {
         match error {
-            AclError::NoAuthorizer(side) => Self::NoAuthorizer(side),
+            AclError::NoAuthorizer(_) => Self::NoAuthorizer,
             AclError::Round(
                 RoundError::Unreached(message)
                 | RoundError::Passing(message)

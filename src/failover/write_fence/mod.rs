@@ -8,13 +8,13 @@
 
 mod error;
 mod fences;
+mod hand_over;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::timeout;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::access::acls::AclRule;
@@ -38,9 +38,6 @@ use self::fences::{Fences, UpstreamRecords, will_remove_denial};
 
 /// Pause between two rounds of the job.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
-
-/// The time limit of the test for a super user. Producers wait meanwhile.
-const EXEMPTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The ids of the fences that a WARN has named.
 #[derive(Debug, Default)]
@@ -80,11 +77,7 @@ impl WriteFence {
         let denials = self.denials();
         let acls = denials.all_acls().await?;
 
-        let connection = self.context.source.any(Lane::Control).await;
-        let connection = connection.map_err(AclError::from)?;
-        let cluster = describe_cluster(&connection, denials.timeout).await;
-        let cluster = cluster.map_err(|error| denials.error(&error))?;
-        if lacks(cluster.cluster_authorized_operations, ALTER) {
+        if lacks(self.cluster_rights().await?, ALTER) {
             let remedy = tools.remedy(&["Alter"], &["--cluster"]);
             return Err(WriteFenceError::MissingAlter { remedy });
         }
@@ -94,12 +87,22 @@ impl WriteFence {
         if !without_acl.is_empty() {
             let operations = ["Read", "Describe", "DescribeConfigs"];
             return Err(WriteFenceError::FirstAcl {
+                cluster: self.context.source.name().to_owned(),
                 grant: tools.grant_each(&operations, "--topic", &without_acl),
                 topics: without_acl,
             });
         }
 
         self.check_earlier_stops(topics).await
+    }
+
+    /// The bits of the operations that truemirror may do on the source cluster.
+    async fn cluster_rights(&self) -> Result<i32, AclError> {
+        let denials = self.denials();
+        let connection = self.context.source.any(Lane::Control).await?;
+        let cluster = describe_cluster(&connection, denials.timeout).await;
+        let cluster = cluster.map_err(|error| denials.error(&error))?;
+        Ok(cluster.cluster_authorized_operations)
     }
 
     /// Refuses a topic that a mirror into the source has stopped, and whose read-only ACL it is
@@ -113,7 +116,10 @@ impl WriteFence {
         self.upstream.catch_up(&self.context.source).await;
         let stopping = self.stopping_upstream(topics);
         if !stopping.is_empty() {
-            return Err(WriteFenceError::EarlierStop { topics: stopping });
+            return Err(WriteFenceError::EarlierStop {
+                cluster: self.context.source.name().to_owned(),
+                topics: stopping,
+            });
         }
         Ok(())
     }
@@ -163,27 +169,6 @@ impl WriteFence {
         Ok(())
     }
 
-    /// The warning if the way back of a pair cannot keep the fence of these topics. Only a fence
-    /// that is in force tells a super user from a principal with all rights.
-    pub(crate) async fn hand_over_warning(&self, topics: &[Arc<str>]) -> Option<String> {
-        let pairing = self.context.states.pairing(&self.context.mirror)?;
-        let source = &pairing.names.source;
-
-        let is_exempt = self.denials().is_exempt(topics.first()?);
-        let condition = match timeout(EXEMPTION_TIMEOUT, is_exempt).await {
-            Ok(Ok(true)) => return None,
-            Ok(Ok(false)) => format!("truemirror is no super user at {source}, so"),
-            Ok(Err(_)) | Err(_) => {
-                format!("{source} has not shown whether truemirror is a super user. If it is none,")
-            }
-        };
-        Some(format!(
-            "{condition} the way back replaces the write fence by one ACL for each named writer. \
-             Strimzi's User Operator removes such ACLs, and they do not stop a producer that has \
-             its right through User:*. {KEEP_FENCE}"
-        ))
-    }
-
     /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an
     /// error the job retries.
     pub(crate) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
@@ -209,6 +194,7 @@ impl WriteFence {
         if !owned.is_empty() {
             if let Err(cause) = self.remove_acls(&owned).await {
                 return Err(WriteFenceError::NotRemoved {
+                    cluster: self.context.source.name().to_owned(),
                     command: self.context.source.tools().allow_writes_to_each(&owned),
                     topics: owned,
                     cause: Box::new(cause),
@@ -260,12 +246,13 @@ impl WriteFence {
     fn describe(&self, topics: &[Arc<str>], state: FenceState) -> String {
         let next = match state {
             FenceState::Standing => "It stays until a mirror copies into that cluster",
-            _ => "No switch needs it, and truemirror removes it as soon as the source allows",
+            _ => "No switch needs it, and truemirror removes it as soon as it can",
         };
         format!(
-            "the write fence of a switch denies Write on {} at the source. {next}. To remove it \
+            "the write fence of a switch denies Write on {} at {}. {next}. To remove it \
              yourself: {}",
             in_words(topics),
+            self.context.source.name(),
             self.context.source.tools().allow_writes_to_each(topics)
         )
     }
@@ -356,7 +343,9 @@ impl WriteFence {
     /// mirror's.
     fn check_source(&self) -> Result<(), WriteFenceError> {
         if !self.context.has_topic(|_| true) {
-            return Err(WriteFenceError::UnconfirmedSource);
+            return Err(WriteFenceError::UnconfirmedSource {
+                cluster: self.context.source.name().to_owned(),
+            });
         }
         Ok(())
     }

@@ -179,7 +179,12 @@ impl Choice<'_> {
 
         for (group, has_members) in listed.into_iter().flatten().flatten() {
             if has_members && let Some(offsets) = commits.remove(&group) {
-                stats.has_members(&group, &offsets, at_destination.get(&group));
+                stats.has_members(
+                    self.context.destination.name(),
+                    &group,
+                    &offsets,
+                    at_destination.get(&group),
+                );
             }
         }
     }

@@ -69,7 +69,12 @@ pub(super) async fn commit(
             }
         }
         if is_active {
-            stats.has_members(&group, &offsets, at_destination.get(&group));
+            stats.has_members(
+                context.destination.name(),
+                &group,
+                &offsets,
+                at_destination.get(&group),
+            );
         }
     }
 }

@@ -470,8 +470,9 @@ fn is_settled(
         is_settled = false;
         if refuses_for_members(code) {
             stats.note_members(format!(
-                "{what} while it has members: stop its consumers at the destination, and wait \
-                 for their session timeout"
+                "{what} while it has members: stop its consumers at {}, and wait for their \
+                 session timeout",
+                context.destination.name()
             ));
         } else {
             stats.of_group(&context.destination, group, &what, code);

@@ -101,6 +101,7 @@ impl RoundStats {
     /// it is behind them, it would handle records twice after a switch.
     pub(super) fn has_members(
         &mut self,
+        destination: &str,
         group: &str,
         commits: &Offsets,
         at_destination: Option<&DestinationGroup>,
@@ -114,7 +115,7 @@ impl RoundStats {
         });
         if let Some((name, commit)) = behind {
             self.deferred = Some(format!(
-                "group {} has members at the destination, so it cannot get offset {} of {name}; \
+                "group {} has members at {destination}, so it cannot get offset {} of {name}; \
                  stop its consumers there and wait for their session timeout, or add the group to \
                  exclude in [mirror.groups]",
                 in_prose(group),

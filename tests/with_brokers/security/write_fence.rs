@@ -185,6 +185,11 @@ async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
         let mut forth = Daemon::start(&with_keys(&file, "pair = \"back\""));
         wait_mirrored(&mut forth, &topic, 0).await;
 
+        let dry_run = done(&mut forth, &[&SWITCH[..], &["--dry-run"]].concat()).await;
+        // Both users have all rights, so only the fence itself tells them apart.
+        let words = "WARNING: unless truemirror is a super user";
+        assert!(dry_run.contains(words), "{dry_run}");
+
         let printed = done(&mut forth, &SWITCH).await;
         for words in ["WARNING: truemirror is no super user", "superUsers"] {
             assert_eq!(printed.contains(words), warns, "{printed}");

@@ -131,7 +131,7 @@ impl<'w> Operator<'w> {
         let story = self.world.story.since(0);
         let alarm = story.lines().find(|line| {
             line.contains("WARN")
-                && line.contains("after the stop")
+                && (line.contains("after the stop") || line.contains("after the switch"))
                 && (line.contains("the source got") || line.contains("the source has got"))
         });
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
