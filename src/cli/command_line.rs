@@ -21,8 +21,8 @@ use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
-/// The time limit of `stop --wait` without `--timeout`. It covers the waits for new partitions, for
-/// the last records and for the last commits of a source that has answered.
+/// The time limit of `failover --wait` without `--timeout`. It covers the waits for new
+/// partitions, for the last records and for the last commits of a source that has answered.
 const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
 
 /// The command line.
@@ -57,7 +57,7 @@ impl CommandLine {
         let mut read = Self::from_arg_matches(&matches)?;
 
         // A process that cannot serve a stop must not keep the operator as long as a source may.
-        if let Command::Stop(args) = &mut read.command
+        if let Command::Failover(args) | Command::Stop(args) = &mut read.command
             && let Some((_, of_stop)) = matches.subcommand()
             && of_stop.value_source("timeout") == Some(ValueSource::DefaultValue)
         {
@@ -98,7 +98,7 @@ pub enum Command {
     /// grants all rights there.
     #[command(after_help = help::CHECK_HELP)]
     Check(CheckArgs),
-    /// List the changes that `run` would make at the destination
+    /// List the changes that `run` would make at the standby
     ///
     /// Compares both clusters and lists changes of topics, partitions, configs, group offsets, ACLs
     /// and client quotas. The plan reads the state topic: it leaves paused and stopped topics
@@ -115,22 +115,22 @@ pub enum Command {
     Verify(VerifyArgs),
     /// Prove a failover with a topic of its own, and measure it
     ///
-    /// Creates a canary topic at the source, mirrors it to the destination, stops it, and uses the
+    /// Creates a canary topic at one cluster, copies it, fails it over, and uses the
     /// copy with a consumer group that was copied. Then deletes the topic on both sides. Touches no
     /// other topic. Needs no running truemirror. Run one drill of a mirror at a time: the next one
     /// deletes what an interrupted one has left.
     #[command(after_help = help::DRILL_HELP)]
     Drill(DrillArgs),
-    /// Print the configuration for the way back after a failover
+    /// Print the configuration for the way back of a mirror without a pair
     ///
     /// Source and destination change places. Comments say what you must fill in or check. Asks no
     /// cluster; truemirror check does this with the new file.
     #[command(after_help = help::REVERSE_HELP)]
     Reverse(ReverseArgs),
-    /// Print a KafkaTopic for each copy, with the configs that it has after `stop`
+    /// Print a KafkaTopic for each copy, with the configs that it has after a failover
     ///
     /// Strimzi's Topic Operator deletes every topic config that spec.config does not name. Apply
-    /// these resources before you hand a stopped topic over to it. Asks only the destination, and
+    /// these resources before you hand a writable topic over to it. Asks only its cluster, and
     /// changes nothing.
     #[command(after_help = help::STRIMZI_HELP)]
     Strimzi(StrimziArgs),
@@ -144,20 +144,23 @@ pub enum Command {
     /// shows its partitions without offsets.
     #[command(after_help = help::DESCRIBE_HELP)]
     Describe(DescribeArgs),
-    /// Mirror topics that are stopped or were never started
+    /// Copy topics that are stopped or were never started; ends a conflict
     ///
     /// The topics must match mirror.topics.include in the configuration, and no other mirror may
     /// have them. To leave out topics, use mirror.topics.exclude.
     ///
+    /// In a conflict, the cluster that --mirror copies from stays active, and the other one becomes
+    /// its standby. truemirror status prints the command for each choice.
+    ///
     /// A stopped topic continues if the source has all of its records at the same offsets.
     /// Otherwise mirror.policy.on_divergence decides. With "fail" it becomes FAILED. With
-    /// "recreate" or "truncate" truemirror removes records at the destination: the command shows
+    /// "recreate" or "truncate" truemirror removes records at the standby: the command shows
     /// them, and asks for confirmation at a terminal.
     #[command(after_help = help::START_HELP)]
     Start(StartArgs),
     /// Stop copying topics until you resume them
     ///
-    /// The copies stay read-only. To make copies writable, use stop.
+    /// The copies stay read-only. To make copies writable, use switch or failover.
     #[command(after_help = help::PAUSE_HELP)]
     Pause(PauseArgs),
     /// Continue paused topics from their last copied offset
@@ -166,37 +169,44 @@ pub enum Command {
     /// terminal.
     #[command(after_help = help::RESUME_HELP)]
     Resume(ResumeArgs),
-    /// Fail over: make the copies ordinary, writable topics. One-way
+    /// Make the standby active while the other cluster is down; can lose records
     ///
-    /// Copies the last records from the source, sets the topic configs back and makes the copies
-    /// writable. It also works while the source is down. To continue a stopped topic later, you
-    /// need a failback first; pause is reversible. The command asks for confirmation. Without a
-    /// terminal it needs --yes.
+    /// Before it asks for confirmation, the command says whether the active cluster answers, which
+    /// cluster becomes active, and what can be lost. If the active cluster answers, use switch,
+    /// which loses nothing. Without a terminal the command needs --yes.
     ///
-    /// With --wait the command ends with the result: whether the source has answered, and how many
-    /// records stay there. A source that has answered during the stop may be away for a minute
-    /// before truemirror goes on without it.
+    /// With --to or --wait, it ends when the topics are writable. It then names the records that
+    /// were left behind, and the address for the clients. A cluster that has answered during the
+    /// failover may be away for a minute before truemirror goes on without it.
     ///
-    /// With --dry-run the command changes nothing. It shows what a failover would lose if the
-    /// source died now.
-    #[command(visible_aliases = ["promote", "failover"], after_help = help::STOP_HELP)]
+    /// In a pair, the other cluster becomes the standby when it is back. Without a pair, only a
+    /// mirror in the other direction leads back.
+    #[command(after_help = help::FAILOVER_HELP)]
+    Failover(StopArgs),
+    /// End the copying of topics and make the copies writable: see failover
+    ///
+    /// stop and promote are other names of failover, with the same flags and exit codes. They can
+    /// lose records. truemirror failover --help has the details. To interrupt the copying and go on
+    /// later, use pause.
+    #[command(visible_alias = "promote", after_help = help::STOP_HELP)]
     Stop(StopArgs),
-    /// Fail over as planned, without the loss of a record
+    /// Make the standby active as planned; loses nothing
     ///
-    /// Checks the mirror, waits until the source is quiet or denies writes there (--fence), copies
-    /// the last records and commits, compares the ends of both logs, and only then stops the
-    /// topics. Ends with 0 when the destination is writable. If the source goes silent or --timeout
-    /// passes before the stop, the switch is given up and mirroring goes on.
+    /// Checks both clusters, waits for the last writes or sets a write fence (--fence), copies the
+    /// last records and commits, and compares the ends of both logs. Only then does the standby
+    /// become active. Ends with 0 and the address for the clients when the topics are writable. If
+    /// the active cluster goes silent or --timeout passes before that, the switch is given up and
+    /// the copying goes on.
     ///
     /// The switch runs in the daemon. If you interrupt the command, repeat it to follow the switch
     /// again.
     #[command(after_help = help::SWITCH_HELP)]
     Switch(SwitchArgs),
-    /// Retry FAILED partitions now
+    /// Retry FAILED partitions or a repair now, or acknowledge a task
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed
-    /// deletions. Remove the cause first: truemirror describe --failed shows it. For a stopped
-    /// topic it acknowledges the records that the stop has left at the source, and later writes
+    /// deletions. Remove the cause first: truemirror describe --failed shows it. After a failover
+    /// it acknowledges the records that were left at the other cluster, and later writes
     /// there, whose watch then ends.
     ///
     /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
@@ -293,10 +303,10 @@ pub struct MoveStatesArgs {
 const GROUPS: [(&str, &str); 4] = [
     ("Set up", "init check plan run user reverse"),
     ("Watch", "status list describe verify"),
-    ("Fail over", "switch stop drill strimzi"),
+    ("Move the clients", "switch failover drill strimzi"),
     (
         "Repair",
-        "recover replay start pause resume delete move-states",
+        "recover replay start pause resume stop delete move-states",
     ),
 ];
 
@@ -314,7 +324,7 @@ fn with_groups(program: clap::Command) -> clap::Command {
             let about = command.get_about().cloned().unwrap_or_default();
             list.push_str(&format!("  {name:<13}{about}\n"));
             for alias in command.get_visible_aliases() {
-                list.push_str(&format!("  {alias:<13}The same as {command}\n"));
+                list.push_str(&format!("  {alias:<13}Another name of {command}\n"));
             }
         }
         list.push('\n');
@@ -399,6 +409,23 @@ mod tests {
         assert!(help.contains("mirror.topics.exclude"), "{help}");
         let line = "truemirror start -m m --all --exclude x";
         assert!(CommandLine::try_parse_from(line.split(' ')).is_ok());
+    }
+
+    #[test]
+    fn failover_has_its_own_help_and_the_long_wait_of_stop() {
+        let help = CommandLine::read(["truemirror", "failover", "--help"]).unwrap_err();
+        assert!(
+            help.to_string().contains("Usage: truemirror failover"),
+            "{help}"
+        );
+
+        for verb in ["failover", "stop", "promote"] {
+            let line = CommandLine::read(["truemirror", verb, "--to", "us"]).unwrap();
+            let (Command::Failover(args) | Command::Stop(args)) = line.command else {
+                panic!("{verb}");
+            };
+            assert_eq!(args.flags.wait_limit, Some(DEFAULT_STOP_WAIT));
+        }
     }
 
     #[test]

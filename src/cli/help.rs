@@ -7,15 +7,16 @@ Examples:
   truemirror run --config truemirror.toml --site us
   truemirror status
   truemirror switch --to us
+  truemirror failover --to us
   RUST_LOG=info,truemirror::kafka=debug truemirror run
 
 Exit codes:
   0   done
   1   refused or failed
   2   wrong usage
-  3   stop: a failover now would lose more than --max-loss or --max-lag allow
+  3   failover: it would lose more than --max-loss or --max-lag allow
   4   status: a switch would work, but there are tasks; replay: done, but keys have raced
-  5   stop --wait: writable, but the copy lacks records of a source that answers
+  5   failover: writable, but records were left at a cluster that answers
   78  bad configuration: the output lists every fault with line and column";
 
 pub const INIT_HELP: &str = "\
@@ -61,7 +62,7 @@ Example:
 
 pub const DESCRIBE_HELP: &str = "\
 Examples:
-  truemirror describe --mirror eu-to-us --watch
+  truemirror describe --watch
   truemirror describe --failed
   truemirror describe --topics 'orders,payments-.*' --json";
 
@@ -71,31 +72,38 @@ Example:
 
 pub const PAUSE_HELP: &str = "\
 Example:
-  truemirror pause --mirror eu-to-us --topics orders";
+  truemirror pause --topics orders";
 
 pub const RESUME_HELP: &str = "\
 Example:
-  truemirror resume --mirror eu-to-us --all";
+  truemirror resume --all";
+
+pub const FAILOVER_HELP: &str = "\
+Examples:
+  truemirror failover --to us --dry-run                  # shows the loss, changes nothing
+  truemirror failover --to us
+  truemirror failover --to us --topics orders
+  truemirror failover --to us --yes --max-lag 2m         # for scripts: refuses a larger loss
+  truemirror failover --to us --yes --abandon-source     # ends the wait for the other cluster
+
+Exit codes: 0 done, 1 refused or not writable in time, 2 no terminal and no --yes, 3 above a limit,
+5 writable, but records were left at a cluster that answers";
 
 pub const STOP_HELP: &str = "\
 Examples:
-  truemirror stop --mirror eu-to-us --topics orders --dry-run     # shows the effect, changes \
-                         nothing
-  truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for \
-                         schedulers
-  truemirror stop --mirror eu-to-us --topics orders
-  truemirror failover --to us --yes --wait                        # for scripts
-  truemirror failover --to us --yes --abandon-source              # ends the wait for the source";
+  truemirror stop --mirror eu-to-us --topics orders --dry-run
+  truemirror stop --mirror eu-to-us --topics orders --wait";
 
 pub const SWITCH_HELP: &str = "\
 Examples:
   truemirror switch --to us --dry-run     # checks, and names the active clients
-  truemirror switch --to us --fence
-  truemirror switch --mirror eu-to-us --topics orders --yes";
+  truemirror switch --to us
+  truemirror switch --to us --fence       # stops the producers by an ACL
+  truemirror switch --to us --topics orders --yes";
 
 pub const RECOVER_HELP: &str = "\
 Example:
-  truemirror recover --mirror eu-to-us --topics orders";
+  truemirror recover --topics orders";
 
 pub const REPLAY_HELP: &str = "\
 Examples:

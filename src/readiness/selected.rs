@@ -55,6 +55,8 @@ pub struct SwitchVerdict {
     pub is_source_active: bool,
     /// The switch of an earlier command runs.
     pub switch_runs: bool,
+    /// See [`crate::Verdict::fences_source`].
+    pub fences_source: Option<bool>,
 }
 
 impl SwitchVerdict {
@@ -72,6 +74,7 @@ impl SwitchVerdict {
         let is_source_active =
             !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
 
+        let fences_source = own.and_then(|verdict| verdict.fences_source);
         let switch_runs = report.switch_runs(mirror);
         let mut findings = report.into_findings(mirror, is_selected);
         // A switch waits for all records, so no commit is ahead of them afterwards.
@@ -91,6 +94,7 @@ impl SwitchVerdict {
             due,
             is_source_active,
             switch_runs,
+            fences_source,
         }
     }
 

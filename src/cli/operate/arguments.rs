@@ -77,7 +77,7 @@ pub struct DescribeFlags {
     /// Print a JSON array instead of a table
     #[arg(long)]
     pub json: bool,
-    /// Also show the configs that a stop sets back
+    /// Also show the configs that a switch or failover sets back
     #[arg(long, short)]
     pub verbose: bool,
 }
@@ -139,7 +139,7 @@ pub struct ResumeArgs {
 const STOP_TIMEOUT_HELP: &str =
     "Time limit for an answer, and for --wait [default: 35s for an answer, 4m for --wait]";
 
-/// Arguments of `stop`.
+/// Arguments of `failover` and `stop`.
 #[derive(Debug, Args)]
 #[command(mut_arg("timeout", |arg| arg.hide_default_value(true).help(STOP_TIMEOUT_HELP)))]
 pub struct StopArgs {
@@ -161,18 +161,18 @@ pub struct StopFlags {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Raise the leader epochs above those of the source before the topics are writable, for
+    /// Raise the leader epochs above those of the other cluster before the topics are writable, for
     /// consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
-    /// End with the result when the topics are writable, or with 1 after --timeout
+    /// End with the result when the topics are writable, or with 1 after --timeout; --to implies it
     #[arg(long, conflicts_with = "dry_run")]
     pub wait: bool,
     /// The time limit of `--wait`, if it is not that of `--timeout`.
     #[arg(skip)]
     pub wait_limit: Option<Duration>,
-    /// Do not wait for the source: its records that are not copied yet stay there. Also ends the
-    /// wait of a running stop
+    /// Do not wait for the other cluster: its records that are not copied yet stay there. Also ends
+    /// the wait of a running failover
     #[arg(long, conflicts_with = "dry_run")]
     pub abandon_source: bool,
     /// Print the result as JSON, with the end of each copy; implies --wait
@@ -204,20 +204,20 @@ pub struct SwitchArgs {
 pub struct SwitchFlags {
     #[command(flatten)]
     pub topics: TopicArgs,
-    /// Only check, and name the producers and groups that are active at the source
+    /// Only check, and name the producers and groups that still run
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Deny writes at the source by ACL, instead of waiting until its producers have ended
+    /// Deny writes at the active cluster by ACL, instead of waiting until its producers have ended
     #[arg(long)]
     pub fence: bool,
-    /// Raise the leader epochs of the copies above those of the source, for consumers that keep
+    /// Raise the leader epochs above those of the other cluster, for consumers that keep
     /// running
     #[arg(long)]
     pub raise_epochs: bool,
-    /// Switch although applications lack their ACLs or SCRAM users at the destination
+    /// Switch although applications lack their ACLs or SCRAM users at the standby
     #[arg(long)]
     pub ignore_rights: bool,
 }
@@ -264,7 +264,7 @@ pub struct ChangeFlags {
 /// The flags of commands that can lead to a deletion or a truncation.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct RemovalFlags {
-    /// Do not ask for confirmation if records will be removed at the destination
+    /// Do not ask for confirmation if records will be removed at the standby
     #[arg(long, short)]
     pub yes: bool,
     /// Print a JSON array instead of text
@@ -276,7 +276,7 @@ pub struct RemovalFlags {
 #[derive(Debug, Args)]
 #[command(mut_group("TopicArgs", |group| group.required(false)))]
 pub struct DirectionArgs {
-    /// The cluster that the clients move to; without --topics, all topics move
+    /// The cluster that becomes active; without --topics, all topics move
     #[arg(long, value_name = "CLUSTER", required_unless_present_any = ["topics", "all"])]
     pub to: Option<String>,
 }

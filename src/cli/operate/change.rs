@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_terminal::output::counted;
 use truemirror_terminal::selection::Selection;
@@ -15,6 +16,7 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::arguments::ChangeFlags;
+use super::clusters::Clusters;
 use super::console::{Output, eprint};
 use super::members::{find_mirror, gather};
 use super::messages::refusal;
@@ -108,6 +110,7 @@ impl Outcome {
 pub(super) struct TopicCommand<'a> {
     pub(super) server: &'a ServerArgs,
     pub(super) mirror: &'a str,
+    pub(super) clusters: &'a Clusters,
     pub(super) dry_run: bool,
     pub(super) change: Change,
     pub(super) selection: Selection,
@@ -123,6 +126,7 @@ impl<'a> TopicCommand<'a> {
         Self {
             server: &target.server,
             mirror: &target.mirror,
+            clusters: &target.clusters,
             dry_run: flags.dry_run,
             change,
             selection: flags.topics.selection(),
@@ -238,7 +242,7 @@ impl<'a> TopicCommand<'a> {
         Ok(outcome)
     }
 
-    fn no_topic(&self) -> OperateError {
+    pub(super) fn no_topic(&self) -> OperateError {
         OperateError::NoTopic {
             mirror: self.mirror.to_owned(),
             patterns: self.selection.quoted_patterns(),
@@ -251,11 +255,10 @@ impl<'a> TopicCommand<'a> {
             return Err(self.no_topic());
         }
 
-        let mirror = self.mirror;
+        let subject = self.subject();
         let effect = self.change.dry_run_effect();
         let matching = counted(resolved.left_out.len(), "topic");
-        let line =
-            format!("mirror {mirror}: nothing to do: {matching} found, none of them {effect}\n");
+        let line = format!("{subject}: nothing to do: {matching} found, none of them {effect}\n");
         self.output.say(&line)?;
         Ok(true)
     }
@@ -276,7 +279,7 @@ impl<'a> TopicCommand<'a> {
             .map(|topic| self.topic_line(topic))
             .collect();
         let summary = self.summary(accepted, acknowledged);
-        text.push_str(&format!("mirror {}: {summary}", self.mirror));
+        text.push_str(&format!("{}: {summary}", self.subject()));
         if refused > 0 {
             text.push_str(&format!(", {refused} refused"));
         }
@@ -286,16 +289,40 @@ impl<'a> TopicCommand<'a> {
             text.push_str("; topics are writable when truemirror describe shows STOPPED");
         }
 
-        self.output.say(&(text + "\n"))?;
+        text.push('\n');
+
+        let begins_copy =
+            matches!(self.change, Change::Start | Change::Recover) && accepted > acknowledged;
+        if begins_copy && !self.dry_run && self.clusters.is_named_pair() {
+            text.push_str("To follow the copy, run: truemirror status --watch\n");
+        }
+
+        self.output.say(&text)?;
         Ok(refused == 0)
     }
 
-    fn topic_line(&self, topic: &MirrorTopicResult) -> String {
+    /// The copy that the command changes.
+    fn subject(&self) -> String {
+        if !self.clusters.is_named_pair() {
+            return format!("mirror {}", self.mirror);
+        }
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
+        format!("copy from {source} to {destination}")
+    }
+
+    pub(super) fn topic_line(&self, topic: &MirrorTopicResult) -> String {
         let name = &topic.name;
         let message = topic.error_message.as_deref();
         if is_acknowledged(topic) {
             let subject = if topic.remark() == Some(TopicRemark::AcknowledgesWrites) {
-                "writes after the stop"
+                if self.clusters.is_pair() {
+                    "writes at the standby"
+                } else {
+                    "writes after the stop"
+                }
             } else {
                 "task"
             };

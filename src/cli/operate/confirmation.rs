@@ -62,13 +62,24 @@ impl TopicCommand<'_> {
             .topics
             .into_iter()
             .filter(|topic| topic.error_code.is_none());
-        let names: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
+        let accepted: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
 
-        let removals = previewer.removals(&names).await;
-        let text = removal_text(&removals, self.dry_run);
+        let removals = previewer.removals(&accepted).await;
+        let names = self.clusters.names();
+        let mut text = removal_text(&removals, names, self.dry_run);
+        if !text.is_empty() && self.clusters.is_pair() {
+            text.push_str(&format!(
+                "For these topics, {} stays active, and {} is repaired as its standby.\n",
+                names.source, names.destination
+            ));
+        }
+
         let needs_consent = !text.is_empty() && !self.dry_run && !flags.yes;
         if needs_consent && io::stdin().is_terminal() {
-            confirm(&format!("{text}\nType yes to go on: "))?;
+            confirm(&format!(
+                "{text}\nType yes to remove these records at {}: ",
+                names.destination
+            ))?;
         } else if !flags.json {
             print(&text)?;
         }

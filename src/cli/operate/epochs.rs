@@ -128,7 +128,7 @@ impl fmt::Display for Inexact<'_> {
             ),
             Self::Repeats => f.write_str(
                 "running consumers would repeat records, because copied records have a higher \
-                 epoch than at the source",
+                 epoch than their originals",
             ),
         }
     }
@@ -171,8 +171,8 @@ pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "--raise-epochs has no effect on {}: an earlier stop had no such flag, or a process \
-             has an older version. Restart the consumers after the stop\n",
+            "--raise-epochs has no effect on {}: an earlier failover had no such flag, or a \
+             process has an older version. Restart the consumers when the topics are writable\n",
             abridged(&names, NAMES_PER_LINE)
         )
     })
@@ -205,7 +205,7 @@ mod tests {
              (estimate)\norders, partitions 1, 2: running consumers may skip or repeat records, \
              because the epoch cannot rise: no follower is in sync\norders, partition 3 (50 \
              offsets): running consumers would repeat records, because copied records have a \
-             higher epoch than at the source\n"
+             higher epoch than their originals\n"
         );
         assert!(text(&partitions[..1]).ends_with("would go on exactly\n"));
         assert!(inexact_lines(&partitions[..1]).is_empty());

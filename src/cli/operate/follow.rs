@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
@@ -11,10 +12,10 @@ use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 use truemirror_wire::reason_text;
 
+use super::clusters::Clusters;
 use super::console::{eprint, print};
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, secured};
-use super::stop::RESTART;
 
 /// The time limit of a request for the record of the switch.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,6 +35,7 @@ const EXTRA_WAIT: Duration = Duration::from_secs(60);
 pub(super) async fn follow(
     listener: &ServerArgs,
     mirror: &str,
+    clusters: &Clusters,
     id: i32,
     is_fence_requested: bool,
 ) -> Result<Option<SwitchValue>, OperateError> {
@@ -67,11 +69,10 @@ pub(super) async fn follow(
         if current.id == id && current != previous {
             print(&new_steps(&current, &previous, &mut printed_steps))?;
             if current.step == SwitchStep::Done {
-                print(&done_text(mirror, &current))?;
                 return Ok(Some(current));
             }
             if current.step == SwitchStep::GivenUp {
-                eprint(&given_up_text(mirror, &current))?;
+                eprint(&given_up_text(mirror, clusters, &current))?;
                 return Ok(None);
             }
             previous = current;
@@ -80,7 +81,11 @@ pub(super) async fn follow(
         sleep(READ_PAUSE).await;
     }
 
-    eprint(&unknown_outcome_text(mirror, &previous, is_fence_requested))?;
+    eprint(&unknown_outcome_text(
+        clusters,
+        &previous,
+        is_fence_requested,
+    ))?;
     Ok(None)
 }
 
@@ -158,24 +163,46 @@ fn warnings(switch: &SwitchValue) -> String {
         .collect()
 }
 
-fn done_text(mirror: &str, switch: &SwitchValue) -> String {
-    let source = if switch.options.fence {
-        "The write fence stays at the source, so that old producers fail. A mirror in the other \
-         direction takes it over. A program that manages the ACLs there must ignore User:*."
+/// `fences_source` is that of the verdict.
+pub(super) fn done_text(
+    clusters: &Clusters,
+    switch: &SwitchValue,
+    fences_source: Option<bool>,
+) -> String {
+    let BySide {
+        source,
+        destination,
+    } = clusters.names();
+    let role = if clusters.is_pair() {
+        "is the standby"
     } else {
-        "The source still accepts writes, and truemirror does not copy them. Keep its producers \
-         stopped."
+        "is not copied any more"
     };
+    let fence = match fences_source {
+        _ if switch.options.fence => {
+            "Its write fence stays, so a program that manages its ACLs must ignore User:*."
+        }
+        Some(true) => {
+            "The pair sets a write fence there as soon as it copies back. Keep its producers \
+             stopped."
+        }
+        None if clusters.is_pair() => {
+            "Keep its producers stopped: it gets a write fence only if its site has fence_standby."
+        }
+        Some(false) | None => "It has no write fence, so keep its producers stopped.",
+    };
+
     format!(
-        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the \
-         clients at the destination now. {RESTART}\n{source}\n",
+        "{}{destination} is active: {} switched in {:.2} s.\n{source} {role}. {fence}\n{}{}",
+        clusters.prefix(),
         counted(switch.topics.len(), "topic"),
         switch.time().as_secs_f64(),
-        warnings(switch)
+        warnings(switch),
+        clusters.start_clients()
     )
 }
 
-fn given_up_text(mirror: &str, switch: &SwitchValue) -> String {
+fn given_up_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
     let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
     let outcome = if was_checked {
         "was given up"
@@ -190,39 +217,49 @@ fn given_up_text(mirror: &str, switch: &SwitchValue) -> String {
 
     let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("no reason is known"));
     let reason = stored.message();
+    let mut remedy = String::new();
     let mirroring = if stored.is(Code::TopicPaused) {
-        format!("Paused topics are not copied until truemirror resume --mirror {mirror} --all")
+        remedy = format!("To copy them again, run: truemirror resume --mirror {mirror} --all\n");
+        "Paused topics are not copied"
     } else if stored.is(Code::TopicStopped) {
-        "Stopped topics are no longer copied".to_owned()
+        "Topics that have failed over are no longer copied"
     } else {
-        "Mirroring goes on".to_owned()
+        "Mirroring goes on"
     };
 
     format!(
-        "mirror {mirror}: the switch {outcome}: {reason}\n{}{mirroring}, and the clients of \
-         mirrored topics stay at the source.{fence}\n",
-        warnings(switch)
+        "{}the switch {outcome}: {reason}\n{}{mirroring}, and the clients of mirrored topics stay \
+         at {}.{fence}\n{remedy}",
+        clusters.prefix(),
+        warnings(switch),
+        clusters.names().source
     )
 }
 
 fn unknown_outcome_text(
-    mirror: &str,
+    clusters: &Clusters,
     last_known: &SwitchValue,
     is_fence_requested: bool,
 ) -> String {
-    let fence = if is_fence_requested || last_known.options.fence {
-        "WARNING: the write fence may deny writes at the source until a process goes on with the \
-         switch. If the destination is lost, remove the ACLs that deny Write to User:* by hand; \
-         kafka-acls.sh --list shows them.\n"
-    } else {
-        ""
-    };
-    format!(
-        "mirror {mirror}: the outcome of the switch is unknown; its last known step is \"{}\". Do \
-         not start clients at the destination.\nThe switch goes on without this command. Check \
-         with truemirror describe --mirror {mirror}, or repeat the command.\n{fence}",
+    let BySide {
+        source,
+        destination,
+    } = clusters.names();
+    let mut text = format!(
+        "{}the outcome of the switch is unknown, so start no client at {destination}. Its last \
+         known step is \"{}\".\n",
+        clusters.prefix(),
         last_known.step.words(last_known.options.fence)
-    )
+    );
+
+    if is_fence_requested || last_known.options.fence {
+        text.push_str(&format!(
+            "WARNING: the write fence may deny writes at {source} until a process goes on with the \
+             switch.\n  If {destination} is lost, remove the ACLs that deny Write to User:* by \
+             hand; kafka-acls.sh --list shows them.\n"
+        ));
+    }
+    text + "The switch goes on without this command. To follow it again, repeat the command.\n"
 }
 
 #[cfg(test)]
@@ -230,11 +267,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_end_promises_a_write_fence_only_if_the_pair_sets_one() {
+        for (fences_source, words) in [
+            (Some(true), "eu is the standby. The pair sets a write fence"),
+            (Some(false), "eu is the standby. It has no write fence"),
+            (None, "only if its site has fence_standby"),
+        ] {
+            let text = done_text(&Clusters::example(), &SwitchValue::default(), fences_source);
+            assert!(
+                text.starts_with("us is active") && text.contains(words),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
     fn only_topics_that_are_still_copied_are_said_to_go_on() {
         for (state, words) in [
             (
                 "is paused; resume it first",
-                "until truemirror resume --mirror east --all",
+                "run: truemirror resume --mirror east --all",
             ),
             ("was stopped by another command", "no longer copied"),
             ("is FAILED", "Mirroring goes on"),
@@ -243,7 +295,7 @@ mod tests {
                 reason: Some(format!("topic orders {state}").into()),
                 ..SwitchValue::default()
             };
-            let text = given_up_text("east", &switch);
+            let text = given_up_text("east", &Clusters::example(), &switch);
             assert!(text.contains(words), "{text}");
         }
     }

@@ -1,7 +1,7 @@
-//! `stop --dry-run`: shows what a failover would lose if the source died now, and compares it with
-//! the limits of the command line. Must not change anything.
+//! The loss of a failover without the source: words it, and compares it with the limits of the
+//! command line. Must not change anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use truemirror_domain::failover::forecast::{Count, StopTime};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::{Observation, Observations};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
 use truemirror_terminal::output::plain_table;
@@ -20,10 +21,12 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::reason_text;
 
+use super::causes::{by_cause, in_state};
 use super::findings::StopVerdict;
 use super::members::{find_mirror, gather, merge};
+use super::question::SourceContact;
 use super::server::{OperateError, Server, ServerArgs, duration};
-use super::show::{known_duration, restored_configs, state_of};
+use super::show::{known_duration, state_of};
 
 const UNKNOWN: &str = "unknown";
 
@@ -40,6 +43,12 @@ pub struct LimitArgs {
     pub max_lag: Option<Duration>,
 }
 
+impl LimitArgs {
+    pub(super) const fn has_limit(&self) -> bool {
+        self.max_loss.is_some() || self.max_lag.is_some()
+    }
+}
+
 /// The forecast loss of one topic in a failover.
 #[derive(Debug)]
 struct Row<'f> {
@@ -49,8 +58,6 @@ struct Row<'f> {
     loss: Loss,
     /// Its open transactions, as lines; `None` if unknown.
     open_transactions: Option<Vec<String>>,
-    /// Its partitions that a stop leaves as they are, as lines.
-    halted: Vec<String>,
 }
 
 /// The forecast for the selected topics.
@@ -74,16 +81,26 @@ pub(super) struct Forecast {
     observations: Observations,
 }
 
+/// The facts that a forecast collects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// The ages of the copies, which need no request to the source.
+    Ages,
+    /// Also the missing records, the open transactions and the groups.
+    Records,
+}
+
 /// Requests a forecast from the server, and the states and ages of the partitions from all
 /// processes. Fails if `selection` matches no topic.
 pub(super) async fn fetch(
     args: &ServerArgs,
     name: &str,
     selection: &Selection,
+    extent: Extent,
 ) -> Result<Forecast, OperateError> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: vec![Arc::from(name)],
-        forecast: true,
+        forecast: extent == Extent::Records,
         ..DescribeClusterMirrorsRequest::default()
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
@@ -180,42 +197,82 @@ fn as_description(forecast: &MirrorForecast) -> DescribedMirror {
     }
 }
 
-/// The lines for partitions that a stop does not copy to their end: one for each FAILED partition,
-/// and one if the topic is paused. `missing_in` gives the forecast for the index of a partition.
+/// A line for each cause of FAILED partitions, and one for the paused topics. A failover does not
+/// copy them to their end.
 pub(super) fn halted(
-    topic: &DescribedMirrorTopic,
-    missing_in: impl Fn(i32) -> Count,
+    topics: &[&DescribedMirrorTopic],
+    forecast: Option<&MirrorForecast>,
+    source: &str,
 ) -> Vec<String> {
-    let name = &topic.topic_name;
-    let mut lines = Vec::new();
+    let losses = losses_by_partition(forecast);
+    let missing_in = |topic: &str, index| missing_records(losses.get(&(topic, index)).copied());
+    let loses = |missing: Count| {
+        format!("a failover loses the missing records ({missing}), also while {source} answers")
+    };
 
-    for partition in &topic.partitions {
-        if state_of(partition) == PartitionState::Failed {
-            let index = partition.partition_index;
-            let missing = missing_in(index);
-            let reason = partition.error_message.as_deref().unwrap_or("unknown");
-            lines.push(format!(
-                "{name}, partition {index} is FAILED: a stop loses its missing records \
-                 ({missing}), also while the source answers; reason: {reason}"
-            ));
-        }
+    let mut lines = Vec::new();
+    for cause in by_cause(topics, |one| state_of(one) == PartitionState::Failed) {
+        let partitions = cause.partitions.iter();
+        let missing = partitions.map(|name| missing_in(&name.topic, name.partition));
+        let reason = cause.reason.unwrap_or(UNKNOWN);
+        lines.push(format!(
+            "{}: {}; reason: {reason}",
+            cause.subject(),
+            loses(missing.sum())
+        ));
     }
 
-    if topic.desired_state == PartitionState::Paused.number() {
-        let indexes = topic
-            .partitions
-            .iter()
-            .map(|partition| partition.partition_index);
-        let missing: Count = indexes.map(missing_in).sum();
+    let mut paused = Vec::new();
+    let mut missing = Vec::new();
+    for topic in topics {
+        if topic.desired_state == PartitionState::Paused.number() {
+            let name = &topic.topic_name;
+            paused.push(name);
+            missing.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|one| missing_in(name, one.partition_index)),
+            );
+        }
+    }
+    if !paused.is_empty() {
         lines.push(format!(
-            "{name} is PAUSED: a stop loses its missing records ({missing}), also while the \
-             source answers; truemirror resume copies them"
+            "{}: {}; truemirror resume copies them",
+            in_state(&paused, "PAUSED"),
+            loses(missing.into_iter().sum())
         ));
     }
     lines
 }
 
+fn losses_by_partition(
+    forecast: Option<&MirrorForecast>,
+) -> BTreeMap<(&str, i32), &ForecastPartition> {
+    forecast
+        .into_iter()
+        .flat_map(|forecast| &forecast.partitions)
+        .map(|loss| ((&*loss.topic_name, loss.partition_index), loss))
+        .collect()
+}
+
 impl Forecast {
+    /// True if the source has answered for this forecast.
+    pub(super) fn is_listed(&self) -> bool {
+        self.forecast
+            .as_ref()
+            .is_some_and(|forecast| !forecast.partitions.is_empty())
+    }
+
+    /// The topics that an earlier command has stopped.
+    pub(super) fn stopped_topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.mirror
+            .topics
+            .iter()
+            .filter(|topic| topic.desired_state == PartitionState::Stopped.number())
+            .map(|topic| &topic.topic_name)
+    }
+
     /// The losses of the topics in `selection` that are not stopped, and of all topics of the
     /// `verdict`.
     pub(super) fn losses(&self, selection: &Selection, verdict: &StopVerdict) -> Losses<'_> {
@@ -225,7 +282,7 @@ impl Forecast {
         });
 
         // Without a listing, a row lacks the partitions that no process has begun to copy.
-        let is_listed = forecast.is_some_and(|forecast| !forecast.partitions.is_empty());
+        let is_listed = self.is_listed();
         for row in &mut rows {
             let name = &*row.topic.topic_name;
             // While a topic is being started, a row can also leave out partitions as STOPPED.
@@ -261,11 +318,7 @@ fn rows<'f>(
     observations: &Observations,
     is_selected: impl Fn(&str) -> bool,
 ) -> Vec<Row<'f>> {
-    let losses: BTreeMap<(&str, i32), &ForecastPartition> = forecast
-        .into_iter()
-        .flat_map(|forecast| &forecast.partitions)
-        .map(|loss| ((&*loss.topic_name, loss.partition_index), loss))
-        .collect();
+    let losses = losses_by_partition(forecast);
 
     let mut rows = Vec::new();
     for topic in &mirror.topics {
@@ -310,7 +363,6 @@ fn row<'f>(
         partitions: mirrored.len(),
         loss: losses.sum(),
         open_transactions: transactions.map(|lines| lines.concat()),
-        halted: halted(topic, |index| missing_records(loss_of(index))),
     })
 }
 
@@ -352,7 +404,7 @@ fn seconds(lag: Option<Duration>) -> String {
 }
 
 impl Losses<'_> {
-    fn total(&self) -> Loss {
+    pub(super) fn total(&self) -> Loss {
         let counted = self.rows.iter().map(|row| row.loss);
         let uncounted = self.uncounted.iter();
         let total: Loss = counted
@@ -371,32 +423,18 @@ impl Losses<'_> {
         self.rows.iter().map(|row| &row.topic.topic_name)
     }
 
-    /// The records that a stop leaves out although the source responds, as lines.
-    fn left_out(&self) -> impl Iterator<Item = String> {
-        let halted = self.rows.iter().flat_map(|row| &row.halted);
-        let open = self
-            .rows
-            .iter()
-            .flat_map(|row| row.open_transactions.iter().flatten());
-        halted.chain(open).cloned()
-    }
-
-    /// The loss in a few lines, for the confirmation of a stop.
-    pub(super) fn summary(&self) -> String {
-        let first = format!(
-            "Records that only the source has: {}. If the source answers, the stop copies them \
-             first, with these exceptions:",
-            self.total().records()
-        );
-        let mut lines: Vec<String> = self.left_out().map(|line| format!("  {line}")).collect();
-        if lines.is_empty() {
-            lines.push("  none known".to_owned());
+    /// The records that a failover leaves out although the source answers, as lines.
+    pub(super) fn left_out(&self, source: &str) -> Vec<String> {
+        let topics: Vec<_> = self.rows.iter().map(|row| row.topic).collect();
+        let mut lines = halted(&topics, self.forecast, source);
+        for row in &self.rows {
+            lines.extend(row.open_transactions.iter().flatten().cloned());
         }
-        format!("{first}\n{}", lines.join("\n"))
+        lines
     }
 
     /// The forecast, with a final line feed; empty if the command would stop nothing.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn text(&self, names: BySide<&str>, contact: SourceContact) -> String {
         if self.rows.is_empty() && self.uncounted.is_empty() {
             return String::new();
         }
@@ -429,12 +467,13 @@ impl Losses<'_> {
             transactions(open.sum()),
         ]);
 
-        let mut lines = vec![
-            String::new(),
-            "If the source died now, a failover would lose:".to_owned(),
-            table.trim_fmt(),
-            String::new(),
-        ];
+        let source = names.source;
+        let heading = if contact == SourceContact::Answers {
+            format!("If {source} died now, a failover would lose:")
+        } else {
+            format!("A failover without {source} would lose:")
+        };
+        let mut lines = vec![String::new(), heading, table.trim_fmt(), String::new()];
         lines.extend(self.unlisted_time.map(|time| {
             format!(
                 "SECONDS include {} (metadata_refresh_interval) for topics and partitions that \
@@ -442,13 +481,14 @@ impl Losses<'_> {
                 humantime::format_duration(time)
             )
         }));
-        lines.extend(self.left_out());
+
         lines.extend(self.gaps());
-        lines.extend(self.groups());
-        lines.extend(self.changes());
+        lines.extend(self.groups(contact));
+        lines.extend(self.changes(names.destination));
         lines.push(format!(
-            "time until the copies are writable: {}; truemirror drill measures a failover",
-            or_unknown(self.stop_time())
+            "time until {} is writable: {}",
+            names.destination,
+            or_unknown(self.stop_time(source))
         ));
         lines.push(String::new());
         lines.join("\n")
@@ -471,11 +511,11 @@ impl Losses<'_> {
         })
     }
 
-    fn stop_time(&self) -> Option<String> {
+    fn stop_time(&self, source: &str) -> Option<String> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
         let estimate = StopTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
         Some(format!(
-            "about {:.0} s if the source refuses connections, about {:.0} s if it is silent \
+            "about {:.0} s if {source} refuses connections, about {:.0} s if it is silent \
              (estimate)",
             estimate.refused.as_secs_f64(),
             estimate.silent.as_secs_f64()
@@ -483,30 +523,53 @@ impl Losses<'_> {
     }
 
     /// The configs and ACLs that a failover changes. Topics with the same changes share a line.
-    fn changes(&self) -> Vec<String> {
-        let mut topics: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    fn changes(&self, destination: &str) -> Vec<String> {
+        let mut topics_by_change: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        let mut defaults = BTreeSet::new();
         for topic in self.rows.iter().map(|row| row.topic) {
-            let configs = restored_configs(topic);
-            let configs = (!configs.is_empty()).then(|| format!("configs that change: {configs}"));
+            let mut values = Vec::new();
+            for config in &topic.held_configs {
+                match &config.restored_value {
+                    Some(value) => values.push(format!("{}={value}", config.name)),
+                    None => defaults.extend([&*config.name]),
+                }
+            }
+
+            let configs =
+                (!values.is_empty()).then(|| format!("configs that change: {}", values.join(", ")));
             let acl = "ACL that is removed: deny Write to User:*".to_owned();
             for change in configs.into_iter().chain(topic.write_denied.then_some(acl)) {
-                topics.entry(change).or_default().push(&topic.topic_name);
+                topics_by_change
+                    .entry(change)
+                    .or_default()
+                    .push(&topic.topic_name);
             }
         }
 
-        let lines = topics.into_iter();
-        lines
+        let mut lines: Vec<_> = topics_by_change
+            .into_iter()
             .map(|(change, topics)| format!("{}: {change}", topics.join(", ")))
-            .collect()
+            .collect();
+        if !defaults.is_empty() {
+            lines.push(format!(
+                "configs that return to the defaults of {destination}, unless a topic has its own \
+                 value:\n  {}",
+                Vec::from_iter(defaults).join(", ")
+            ));
+        }
+        lines
     }
 
-    fn groups(&self) -> Vec<String> {
+    fn groups(&self, contact: SourceContact) -> Vec<String> {
         let Some(forecast) = self.forecast else {
             let message = "the process at --server gives no forecast: it has an older version, or \
                            no such mirror in its configuration";
             return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
+            if contact == SourceContact::Silent {
+                return vec!["records that groups read again: unknown".to_owned()];
+            }
             return vec![format!("records that groups read again: unknown: {reason}")];
         }
         if forecast.groups.is_empty() {
@@ -573,6 +636,11 @@ mod tests {
     use truemirror_wire::mirror_rpc::{ForecastGroup, ForecastTransaction, HeldConfig};
 
     use super::*;
+
+    const NAMES: BySide<&str> = BySide {
+        source: "eu",
+        destination: "us",
+    };
 
     fn partition(partition_index: i32, state: PartitionState) -> DescribedMirrorPartition {
         DescribedMirrorPartition {
@@ -691,7 +759,7 @@ mod tests {
             forecast: Some(&forecast),
             ..Losses::default()
         };
-        let text = losses.text();
+        let text = losses.text(NAMES, SourceContact::Answers) + &losses.left_out("eu").join("\n");
         let squeezed: Vec<String> = text
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -699,8 +767,8 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
-            "time until the copies are writable: about 3 s if the source refuses connections, \
-             about 16 s if it is silent (estimate); truemirror drill measures a failover",
+            "time until us is writable: about 3 s if eu refuses connections, \
+             about 16 s if it is silent (estimate)",
             "total 12 60.0 1",
             "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; \
              a failover drops it",
@@ -718,11 +786,20 @@ mod tests {
     }
 
     #[test]
-    fn the_confirmation_names_a_failed_partition_and_its_loss() {
+    fn the_confirmation_has_the_cause_of_failed_partitions_once_with_their_loss() {
         let mut failed = partition(1, PartitionState::Failed);
         failed.error_message = Some("the logs differ".into());
         let mirror = DescribedMirror {
-            topics: vec![topic("orders", vec![failed])],
+            topics: vec![topic(
+                "orders",
+                vec![
+                    DescribedMirrorPartition {
+                        partition_index: 0,
+                        ..failed.clone()
+                    },
+                    failed,
+                ],
+            )],
             ..DescribedMirror::default()
         };
         let forecast = forecast();
@@ -731,11 +808,9 @@ mod tests {
             forecast: Some(&forecast),
             ..Losses::default()
         };
-        let line = "orders, partition 1 is FAILED: a stop loses its missing records (5), also \
-                    while the source answers; reason: the logs differ";
-        for text in [losses.summary(), losses.text()] {
-            assert!(text.contains(line), "{text}");
-        }
+        let line = "orders-0, orders-1 are FAILED: a failover loses the missing records (12), also \
+                    while eu answers; reason: the logs differ";
+        assert_eq!(losses.left_out("eu")[0], line);
     }
 
     #[test]
@@ -773,7 +848,11 @@ mod tests {
             max_lag: None,
         };
         assert!(losses.check_limits(&limits).is_err());
-        assert!(losses.text().contains("invoices"));
+        assert!(
+            losses
+                .text(NAMES, SourceContact::Silent)
+                .contains("invoices")
+        );
     }
 
     #[test]

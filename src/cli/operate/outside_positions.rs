@@ -96,7 +96,7 @@ impl Positions {
         let mut lines = Vec::new();
         for seen in &self.seen {
             lines.push(format!(
-                "WARNING: {} (seen: {}); {}",
+                "WARNING: {} (seen: {})\n  {}",
                 seen.text, seen.sign, seen.remedy
             ));
             if seen.code == OutsidePosition::ConnectOffsets.name() {
@@ -105,8 +105,8 @@ impl Positions {
         }
 
         lines.push(format!(
-            "truemirror cannot see every application that keeps a position outside Kafka. Such an \
-             application can skip records after a restart, so first read {MANUAL}"
+            "An application that keeps its position outside Kafka can skip records, and truemirror \
+             cannot see them all:\n  {MANUAL}"
         ));
         lines.join("\n") + "\n"
     }
@@ -146,8 +146,8 @@ const fn harm(position: OutsidePosition) -> &'static str {
 const fn remedy(position: OutsidePosition) -> &'static str {
     match position {
         OutsidePosition::StreamsState => {
-            "empty the state.dir of each instance that has used the source, before it starts again \
-             at either cluster"
+            "empty the state.dir of each instance that ran before the failover, before it starts \
+             again at either cluster"
         }
         OutsidePosition::FlinkCheckpoint => {
             "give source and sink a new uid and the sink a new transactional prefix, start the \

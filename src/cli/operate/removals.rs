@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::side::BySide;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
     TopicRemoval,
@@ -134,41 +135,55 @@ pub(super) fn is_known(topic: &TopicRemoval) -> bool {
 }
 
 /// A paragraph for each topic; empty if nothing is removed.
-pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
+pub(super) fn removal_text(
+    removals: &MirrorRemovals,
+    names: BySide<&str>,
+    dry_run: bool,
+) -> String {
     let will = if dry_run { "would" } else { "will" };
     let mut lines = Vec::new();
     for topic in &removals.topics {
         if is_known(topic) {
-            lines.extend(known_removal_lines(topic, will, removals.rescue));
+            lines.extend(known_removal_lines(
+                topic,
+                names.destination,
+                will,
+                removals.rescue,
+            ));
         } else {
-            lines.extend(unknown_removal_lines(topic, will));
+            lines.extend(unknown_removal_lines(topic, names, will));
         }
     }
     lines.iter().flat_map(|line| [line, "\n"]).collect()
 }
 
-fn unknown_removal_lines(topic: &TopicRemoval, will: &str) -> Vec<String> {
+fn unknown_removal_lines(topic: &TopicRemoval, names: BySide<&str>, will: &str) -> Vec<String> {
     vec![
         format!(
-            "{}: truemirror {will} DELETE an unknown number of records if the destination topic \
-             differs from its source",
-            topic.topic_name
+            "{}: truemirror {will} DELETE an unknown number of records at {} if the topic \
+             differs from {}",
+            topic.topic_name, names.destination, names.source
         ),
         format!("  the comparison has failed: {}", topic.reason),
-        "  truemirror plan compares without a time limit".to_owned(),
+        "  to compare without a time limit, run: truemirror plan".to_owned(),
     ]
 }
 
-fn known_removal_lines(topic: &TopicRemoval, will: &str, rescue: bool) -> Vec<String> {
+fn known_removal_lines(
+    topic: &TopicRemoval,
+    cluster: &str,
+    will: &str,
+    rescue: bool,
+) -> Vec<String> {
     let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
     let name = &topic.topic_name;
 
     let at_most = if topic.is_exact { "" } else { "at most " };
     let amount = format!("{at_most}{}", records(topic.records));
     let effect = if topic.cuts.is_empty() {
-        format!("DELETE the destination topic with {amount}, and copy it again")
+        format!("DELETE the topic at {cluster} with {amount}, and copy it again")
     } else {
-        format!("REMOVE {amount} from the end of the destination topic")
+        format!("REMOVE {amount} from the end of the topic at {cluster}")
     };
     let mut lines = vec![
         format!("{name}: truemirror {will} {effect}"),
@@ -187,11 +202,11 @@ fn known_removal_lines(topic: &TopicRemoval, will: &str, rescue: bool) -> Vec<St
 
     let only_here = records(topic.only_at_destination);
     lines.push(if topic.only_at_destination == 0 {
-        "  no record exists only at the destination".to_owned()
+        format!("  no record exists only at {cluster}")
     } else if rescue {
-        format!("  only at the destination: {only_here}, saved in a rescue topic first")
+        format!("  only at {cluster}: {only_here}, saved in a rescue topic first")
     } else {
-        format!("  only at the destination: {only_here}, LOST (rescue = false)")
+        format!("  only at {cluster}: {only_here}, LOST (rescue = false)")
     });
 
     for obstacle in &topic.obstacles {
@@ -233,19 +248,22 @@ mod tests {
             ..MirrorRemovals::default()
         };
         let wanted = "\
-a: truemirror would REMOVE 3 records from the end of the destination topic
+a: truemirror would REMOVE 3 records from the end of the topic at us
   the reason
   partition 2: 3 records from offset 10 to 12
-  only at the destination: 1 record, LOST (rescue = false)
+  only at us: 1 record, LOST (rescue = false)
   nothing is removed until this obstacle is gone: a right
-b: truemirror would DELETE the destination topic with at most 900 records, and copy it again
+b: truemirror would DELETE the topic at us with at most 900 records, and copy it again
   the reason
-  only at the destination: 1 record, LOST (rescue = false)
-c: truemirror would DELETE an unknown number of records if the destination topic differs from its \
-                      source
+  only at us: 1 record, LOST (rescue = false)
+c: truemirror would DELETE an unknown number of records at us if the topic differs from eu
   the comparison has failed: the reason
-  truemirror plan compares without a time limit
+  to compare without a time limit, run: truemirror plan
 ";
-        assert_eq!(removal_text(&removals, true), wanted);
+        let names = BySide {
+            source: "eu",
+            destination: "us",
+        };
+        assert_eq!(removal_text(&removals, names, true), wanted);
     }
 }

@@ -1,48 +1,37 @@
-//! `truemirror stop`: names the loss, asks for confirmation, sends the call and waits for its
-//! result. Must not check if the stop is allowed: the server does.
+//! `truemirror failover` and `stop`: sends the call after its preview, and waits for the result.
+//! Must not check if the stop is allowed: the server does.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
-use truemirror_domain::failover::forecast::Count;
-use truemirror_domain::failover::source_liveness::RECORDS;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_terminal::output::to_json;
+use truemirror_terminal::output::{counted, to_json};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{AbandonSourceRequest, DescribedMirror};
+use truemirror_wire::mirror_rpc::AbandonSourceRequest;
 
 use super::arguments::StopFlags;
-use super::change::{Change, TopicCommand};
-use super::console::{Output, confirm, eprint, print};
+use super::change::{Change, Outcome, TopicCommand};
+use super::clusters::RESTART;
+use super::consent::Consent;
+use super::console::{Output, eprint, print};
 use super::findings::{Haste, StopVerdict};
-use super::forecast::{self, LimitArgs, halted};
 use super::outside_positions::SignSearch;
 use super::server::{OperateError, Server, ServerArgs};
-use super::stop_result::{DEAD_SOURCE, Results};
+use super::stop_preview::{Approved, Preview};
+use super::stop_result::{Results, dead_source_warning};
 use super::target::Target;
 use super::topics::Resolved;
-use super::writable::until_writable;
+use super::writable::WritableWait;
 use super::{epochs, findings};
 use crate::exit;
 
-pub(super) const RESTART: &str =
-    "Restart each client: a client that keeps running can lose writes or skip records.";
-
 const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it \
-                               has auto.offset.reset=earliest.";
+                               has auto.offset.reset=earliest.\n";
 
 const LEFT_BEHIND: &str =
-    "WARNING: truemirror status shows the records and topics that this stop leaves behind\n";
-
-const NO_RESULT: &str =
-    "To learn which records stay at the source, repeat this command with --wait.\n";
-
-/// A command that has waited this long says how to end the wait.
-const SHORT_WAIT: Duration = Duration::from_secs(5);
+    "WARNING: the failover leaves records or topics behind. To see them, run: truemirror status\n";
 
 /// The response of the server to a stop.
 #[derive(Default)]
@@ -54,20 +43,29 @@ struct Stopping {
     ended_copies: Vec<Arc<str>>,
     /// The process has not reached the source before the stop.
     was_source_silent: bool,
+    /// The destination was active for all topics before this command.
+    is_needless: bool,
 }
 
 impl Stopping {
     /// For a command without a result, which would say whether the source has answered.
-    fn warn_of_silent_source(&self) -> Result<(), OperateError> {
+    fn warn_of_silent_source(&self, names: BySide<&str>) -> Result<(), OperateError> {
         if self.was_source_silent {
-            eprint(DEAD_SOURCE)?;
+            eprint(&dead_source_warning(names))?;
         }
         Ok(())
     }
 }
 
-/// Stops topics, after a confirmation, and returns the exit code. A dry run also shows what a
-/// failover would lose if the source died now.
+/// The end of a command that has waited.
+#[derive(Default)]
+struct End {
+    exit_code: u8,
+    /// The next step of the operator, which follows all warnings.
+    last_lines: String,
+}
+
+/// Fails topics over, after a confirmation, and returns the exit code.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -81,9 +79,6 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
         },
         ..TopicCommand::new(Change::Stop, target, &flags.change)
     };
-    if !command.dry_run && !flags.yes && !io::stdin().is_terminal() {
-        return Err(OperateError::NoConsent);
-    }
 
     // Clients wait for the stop, so the search runs beside it and ends with it.
     let search = SignSearch::default();
@@ -101,8 +96,7 @@ async fn stop_and_report(
     flags: &StopFlags,
     search: &SignSearch,
 ) -> Result<u8, OperateError> {
-    let limits = &flags.limits;
-    let haste = if has_limit(limits) {
+    let haste = if flags.limits.has_limit() {
         Haste::Thorough
     } else {
         Haste::Urgent
@@ -111,29 +105,27 @@ async fn stop_and_report(
     eprint(&findings::warnings(&verdict.losses))?;
 
     if command.dry_run {
-        let all_accepted = command.stop(flags, &verdict).await?.all_accepted;
-        if all_accepted {
-            command.check_forecast(limits, &verdict).await?;
-        }
-        return Ok(exit::of_success(all_accepted));
+        return Box::pin(command.rehearse(flags, &verdict)).await;
     }
 
-    // A stop is one-way, so a limit must hold before it.
-    if has_limit(limits) {
-        command.check_forecast(limits, &verdict).await?;
-    }
-    let stopping = command.stop(flags, &verdict).await?;
+    let consent = Consent::unless(flags.yes);
+    let preview = Preview::request(command, flags, &verdict).await;
+    let approved = Box::pin(preview.approve(consent)).await;
+    let approved = approved.map_err(|error| consent.refusal(error))?;
+
+    let stopping = command.stop(approved, &verdict).await?;
     if flags.abandon_source {
         command.abandon_source(&stopping.topics).await?;
     }
 
-    let mut exit_code = exit::DONE;
+    let names = command.clusters.names();
+    let mut end = End::default();
     if flags.wait {
-        exit_code = Box::pin(command.wait(&stopping, flags, search)).await?;
+        end = Box::pin(command.wait(&stopping, flags, search)).await?;
     } else if !stopping.topics.is_empty() {
-        stopping.warn_of_silent_source()?;
-        eprint(NO_RESULT)?;
+        stopping.warn_of_silent_source(names)?;
         eprint(&search.positions(&stopping.topics).text(&[]))?;
+        eprint(&command.unawaited_text(flags))?;
     }
 
     if verdict.losses.iter().any(|loss| !loss.topics.is_empty()) {
@@ -149,28 +141,13 @@ async fn stop_and_report(
         losses.retain(|loss| loss.is(Code::CommitsAhead));
         eprint(&findings::warnings(&losses))?;
     }
+
+    command.output.say(&end.last_lines)?;
     Ok(if stopping.all_accepted {
-        exit_code
+        end.exit_code
     } else {
         exit::FAILED
     })
-}
-
-const fn has_limit(limits: &LimitArgs) -> bool {
-    limits.max_loss.is_some() || limits.max_lag.is_some()
-}
-
-/// Names the FAILED and paused topics, whose missing records the stop loses.
-fn warn_of_halted_topics(
-    mirror: Option<&DescribedMirror>,
-    resolved: &Resolved,
-) -> Result<(), OperateError> {
-    let topics = mirror.iter().flat_map(|mirror| &mirror.topics);
-    let stopped = topics.filter(|topic| resolved.topics.contains(&topic.topic_name));
-    for line in stopped.flat_map(|topic| halted(topic, |_| Count::UNKNOWN)) {
-        eprint(&(line + "\n"))?;
-    }
-    Ok(())
 }
 
 impl TopicCommand<'_> {
@@ -184,53 +161,49 @@ impl TopicCommand<'_> {
         .await
     }
 
-    /// Sends the stop. The server gets the patterns too: only it finds the newest topics of the
-    /// source.
+    /// The dry run. Returns the exit code.
+    async fn rehearse(&self, flags: &StopFlags, verdict: &StopVerdict) -> Result<u8, OperateError> {
+        let (resolved, _) = self.resolve().await?;
+        let outcome = self.send_stop(&resolved).await?;
+        if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
+            return Ok(exit::FAILED);
+        }
+
+        let accepted: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
+        let preview = Preview::request(self, flags, verdict).await;
+        preview.show_dry_run(&accepted, &resolved).await?;
+        Ok(exit::DONE)
+    }
+
     async fn stop(
         &self,
-        flags: &StopFlags,
+        approved: Approved,
         verdict: &StopVerdict,
     ) -> Result<Stopping, OperateError> {
-        let (resolved, described) = self.resolve().await?;
-        if self.raise_epochs && !self.dry_run {
-            let text = Box::pin(epochs::warnings(self.server, self.mirror, &self.selection)).await;
-            eprint(&text)?;
-        }
+        let Approved {
+            resolved,
+            described,
+            is_needless,
+        } = approved;
+        let mut outcome = self.send_stop(&resolved).await?;
 
-        if !self.dry_run {
-            if flags.yes {
-                warn_of_halted_topics(described.as_ref(), &resolved)?;
-            } else {
-                self.ask_for_consent(&resolved, verdict).await?;
-            }
-        }
-
-        let mut outcome = self.send(&resolved.topics).await?;
-        outcome
-            .topics
-            .retain(|topic| !resolved.is_left_out(&topic.name));
-        if outcome.is_empty() {
-            self.print_nothing_to_do(&resolved)?;
-            return Ok(Stopping {
-                all_accepted: true,
-                topics: resolved.left_out,
-                ..Stopping::default()
-            });
-        }
-
-        let all_accepted = self.print_outcome(&outcome)?;
-        if self.raise_epochs
-            && let Some(message) = epochs::unconfirmed(&outcome.topics)
-        {
-            eprint(&message)?;
+        // The server can have found a topic that the preview has not seen.
+        let is_known = |name| verdict.is_settled || self.selection.name_set.contains(name);
+        let is_needless = is_needless
+            && outcome.accepted_count(self.mirror)? == outcome.topics.len()
+            && outcome.topics.iter().all(|topic| is_known(&topic.name));
+        let all_accepted = if is_needless {
+            let count = outcome.topics.len() + resolved.left_out.len();
+            self.output.say(&self.clusters.nothing_to_do(count))?;
+            true
+        } else {
+            self.print_stop(&outcome)?
+        };
+        if !self.confirms_epochs(&outcome)? {
             return Ok(Stopping::default());
         }
 
         outcome.topics.retain(|topic| topic.error_code.is_none());
-        if !self.dry_run && !outcome.topics.is_empty() {
-            eprint(&format!("{RESTART}\n{UNCOPIED_GROUPS}\n"))?;
-        }
-
         let accepted: BTreeSet<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
         let copied_states =
             [PartitionState::Mirroring, PartitionState::Paused].map(PartitionState::number);
@@ -243,36 +216,66 @@ impl TopicCommand<'_> {
 
         Ok(Stopping {
             all_accepted,
+            is_needless,
             was_source_silent: is_source_silent && !accepted.is_empty(),
             topics: resolved.left_out.into_iter().chain(accepted).collect(),
             ended_copies,
         })
     }
 
-    /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair
-    /// records it.
-    async fn ask_for_consent(
-        &self,
-        resolved: &Resolved,
-        verdict: &StopVerdict,
-    ) -> Result<(), OperateError> {
-        let (mut topics, loss) = self.expected_loss(&resolved.topics, verdict).await;
-        if topics.is_empty() {
-            let accepted = self.send_dry_run(&[]).await?.topics.into_iter();
-            topics.extend(accepted.map(|topic| topic.name));
-            topics.retain(|name| !resolved.is_left_out(name));
+    /// The server gets the patterns too: only it finds the newest topics of the source. Fails if no
+    /// topic matches.
+    async fn send_stop(&self, resolved: &Resolved) -> Result<Outcome, OperateError> {
+        let mut outcome = self.send(&resolved.topics).await?;
+        outcome
+            .topics
+            .retain(|topic| !resolved.is_left_out(&topic.name));
+        if outcome.is_empty() && resolved.left_out.is_empty() {
+            return Err(self.no_topic());
         }
-        if topics.is_empty() {
-            return Ok(());
+        Ok(outcome)
+    }
+
+    /// True if no topic was refused. Only a mirror without a pair is said to stop.
+    fn print_stop(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+        if outcome.is_empty() {
+            return Ok(true);
+        }
+        if !self.clusters.is_pair() {
+            return self.print_outcome(outcome);
         }
 
-        confirm(&format!(
-            "Stop is one-way: these topics become ordinary, writable topics. After a write there, \
-             they differ from their source.\n(truemirror pause is reversible.)\n\n  mirror  {}\n  \
-             topics  {}\n\n{loss}\n\nType yes to stop them: ",
-            self.mirror,
-            topics.join(", ")
-        ))
+        let accepted = outcome.accepted_count(self.mirror)?;
+        let refused = outcome
+            .topics
+            .iter()
+            .filter(|topic| !topic.error_code.is_none());
+        let mut text: String = refused.map(|topic| self.topic_line(topic)).collect();
+
+        let destination = self.clusters.names().destination;
+        if self.dry_run {
+            text.push_str(&format!(
+                "Dry run of a failover to {destination}: nothing was changed.\n"
+            ));
+        } else if accepted > 0 {
+            text.push_str(&format!(
+                "\nFailing over {} to {destination}\n",
+                counted(accepted, "topic")
+            ));
+        }
+        self.output.say(&text)?;
+        Ok(accepted == outcome.topics.len())
+    }
+
+    /// False, with a message, if `--raise-epochs` has no effect on a topic.
+    fn confirms_epochs(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+        if self.raise_epochs
+            && let Some(message) = epochs::unconfirmed(&outcome.topics)
+        {
+            eprint(&message)?;
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     async fn abandon_source(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
@@ -290,52 +293,95 @@ impl TopicCommand<'_> {
                 what,
                 code: ErrorCode::UNSUPPORTED_VERSION,
                 message: Some(
-                    "the stop goes on, but the process does not know --abandon-source".into(),
+                    "the failover goes on, but the process does not know --abandon-source".into(),
                 ),
             }),
         }
     }
 
-    /// Waits until the topics are writable, prints the result, and returns the exit code.
+    /// The command that follows this failover to its end.
+    fn repeat_command(&self, flags: &StopFlags) -> String {
+        let command = self.clusters.command("failover", &flags.change.topics);
+        // --to implies --wait.
+        let wait = if self.clusters.is_named_pair() {
+            ""
+        } else {
+            " --wait"
+        };
+        format!("{command} --yes{wait}")
+    }
+
+    /// The end of a command that does not wait.
+    fn unawaited_text(&self, flags: &StopFlags) -> String {
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
+        format!(
+            "{UNCOPIED_GROUPS}{RESTART}\n{}\
+             Start no client at {destination} before the topics are writable.\n\
+             To wait for that and see which records stay at {source}, run: {}\n",
+            self.clusters.address(),
+            self.repeat_command(flags)
+        )
+    }
+
+    /// Waits until the topics are writable, and prints the result.
     async fn wait(
         &self,
         stopping: &Stopping,
         flags: &StopFlags,
         search: &SignSearch,
-    ) -> Result<u8, OperateError> {
+    ) -> Result<End, OperateError> {
+        let clusters = self.clusters;
+        let names = clusters.names();
         let topics = &stopping.topics;
         let is_writable = !topics.is_empty() && self.until_writable(topics, flags).await?;
 
         let mut results = Results::default();
         if is_writable {
+            if !stopping.is_needless {
+                self.output.say(&format!(
+                    "{}{} is active: {} writable.\n",
+                    clusters.prefix(),
+                    names.destination,
+                    counted(topics.len(), "topic")
+                ))?;
+            }
             results = Results::request(self.server, self.mirror, topics).await;
             results.expect(&stopping.ended_copies);
-            self.output.say(&results.summary(self.mirror))?;
-            eprint(&results.warnings(self.mirror))?;
+            self.output.say(&results.summary(clusters))?;
+            eprint(&results.warnings(names))?;
         }
         if results.source().is_none() {
-            stopping.warn_of_silent_source()?;
+            stopping.warn_of_silent_source(names)?;
         }
 
+        // A repeated command gives the advice again, because the first one can have been killed.
+        let has_failed_over = !stopping.is_needless || results.source().is_some();
         let positions = search.positions(topics);
-        if !topics.is_empty() {
-            eprint(&positions.text(&results.copy_ends()))?;
+        if has_failed_over && is_writable {
+            eprint(&(positions.text(&results.copy_ends()) + UNCOPIED_GROUPS))?;
         }
         if flags.json {
             let json = results.json(self.mirror, is_writable, positions);
             print(&(to_json(&json) + "\n"))?;
         }
 
-        if !is_writable {
-            return Ok(exit::FAILED);
-        }
-        match results.owed_above(flags.limits.max_loss) {
-            Some(text) => {
-                eprint(&format!("mirror {}: {text}\n", self.mirror))?;
-                Ok(exit::INCOMPLETE)
-            }
-            None => Ok(exit::DONE),
-        }
+        let (exit_code, last_lines) = if !is_writable {
+            (exit::FAILED, String::new())
+        } else if let Some(text) = results.owed_above(flags.limits.max_loss, names) {
+            eprint(&format!("{}{text} {RESTART}\n", clusters.prefix()))?;
+            (exit::INCOMPLETE, clusters.address())
+        } else if has_failed_over {
+            (exit::DONE, format!("\n{}", clusters.start_clients()))
+        } else {
+            (exit::DONE, clusters.address())
+        };
+        Ok(End {
+            exit_code,
+            last_lines,
+        })
     }
 
     async fn until_writable(
@@ -343,78 +389,17 @@ impl TopicCommand<'_> {
         topics: &[Arc<str>],
         flags: &StopFlags,
     ) -> Result<bool, OperateError> {
-        let server = ServerArgs {
-            timeout: flags.wait_limit.unwrap_or(self.server.timeout),
-            ..self.server.clone()
+        let wait = WritableWait {
+            server: &ServerArgs {
+                timeout: flags.wait_limit.unwrap_or(self.server.timeout),
+                ..self.server.clone()
+            },
+            mirror: self.mirror,
+            clusters: self.clusters,
+            topics: topics.iter().cloned().collect(),
+            repeat_command: self.repeat_command(flags),
+            may_abandon_source: !flags.abandon_source,
         };
-        let mut waiting = Box::pin(until_writable(&server, self.mirror, topics, self.output));
-        tokio::select! {
-            biased;
-            is_writable = &mut waiting => return is_writable,
-            () = sleep(SHORT_WAIT), if !flags.abandon_source => {}
-        }
-
-        eprint(&format!(
-            "mirror {}: waiting. A source that has answered during this stop may be away for {}. \
-             To go on at once without its last records, repeat this command with \
-             --abandon-source.\n",
-            self.mirror,
-            humantime::format_duration(RECORDS)
-        ))?;
-        waiting.await
-    }
-
-    /// The `known` topics with the newest topics of the source, and a summary of their loss.
-    async fn expected_loss(
-        &self,
-        known: &[Arc<str>],
-        verdict: &StopVerdict,
-    ) -> (Vec<Arc<str>>, String) {
-        let mut topics = known.to_vec();
-        let loss = match forecast::fetch(self.server, self.mirror, &self.selection).await {
-            Ok(forecast) => {
-                let losses = forecast.losses(&self.selection, verdict);
-                topics.extend(losses.topics().cloned());
-                losses.summary()
-            }
-            Err(error) => format!("The loss is unknown: {error}"),
-        };
-
-        topics.sort();
-        topics.dedup();
-        (topics, loss)
-    }
-
-    /// Prints what a failover would lose if the source died now. Fails if the loss exceeds
-    /// `limits`.
-    async fn check_forecast(
-        &self,
-        limits: &LimitArgs,
-        verdict: &StopVerdict,
-    ) -> Result<(), OperateError> {
-        if self.raise_epochs && self.dry_run {
-            let text = Box::pin(epochs::forecast(self.server, self.mirror, &self.selection)).await;
-            print(&text)?;
-        }
-
-        let mut unknown = verdict.doubt.clone();
-        match forecast::fetch(self.server, self.mirror, &self.selection).await {
-            Ok(forecast) => {
-                let losses = forecast.losses(&self.selection, verdict);
-                self.output.say(&losses.text())?;
-                losses.check_limits(limits)?;
-            }
-            Err(reason) => {
-                // The exit code has the result if standard error is closed.
-                eprint(&format!("no forecast of a failover: {reason}\n")).ok();
-                unknown = Some("the loss is unknown".to_owned());
-            }
-        }
-
-        // A loss that nobody has counted exceeds every limit.
-        match unknown {
-            Some(reason) if has_limit(limits) => Err(OperateError::AboveLimit(reason)),
-            _ => Ok(()),
-        }
+        Box::pin(wait.run()).await
     }
 }

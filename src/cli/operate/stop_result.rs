@@ -1,4 +1,4 @@
-//! The end of `stop --wait`: requests the recorded results of the stopped topics, and words them.
+//! The end of a failover: requests the recorded results of the stopped topics, and words them.
 //! Must not count records: the mirror's coordinator does.
 
 use std::cmp::Reverse;
@@ -10,21 +10,16 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::stop::{Ending, SourceAtEnd, StopResult, StoppedPartition};
 use truemirror_domain::topics::applications::application_of;
 use truemirror_readiness::LossReport;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeStopsRequest;
 
+use super::clusters::Clusters;
 use super::outside_positions::Positions;
 use super::server::{OperateError, Server, ServerArgs};
-
-pub(super) const DEAD_SOURCE: &str = "\
-    WARNING: the source does not answer. The copy can lack its newest records, partitions and \
-    topics, and can have a transaction in only some of its partitions. Groups repeat the work \
-    since their copied commits, and new groups have no offsets. If the copy lacks a new partition \
-    or topic, they do not repeat the work whose results were there. Check the results of \
-    exactly-once applications.\n";
 
 /// The coordinator records a result within seconds of the stop.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -151,7 +146,7 @@ impl Results {
     pub(super) fn expect(&mut self, ended_copies: &[Arc<str>]) {
         let mut names = ended_copies.iter();
         if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {
-            let error = format!("the process that has stopped topic {name} has recorded none");
+            let error = format!("the process that has failed over topic {name} has recorded none");
             self.error.get_or_insert(error);
         }
     }
@@ -162,26 +157,33 @@ impl Results {
     }
 
     /// The result in one line, and a line for each of the worst partitions.
-    pub(super) fn summary(&self, mirror: &str) -> String {
-        let source = match self.source() {
-            Some(SourceAtEnd::Listed) => "the source has answered",
-            Some(SourceAtEnd::Hindered) => "the source is alive, but truemirror cannot read it",
-            Some(SourceAtEnd::Silent) => "the source does not answer",
-            None if self.error.is_some() => return String::new(),
-            None => {
-                return format!(
-                    "mirror {mirror}: this command has ended no copy, and no earlier result is \
-                     recorded\n"
-                );
-            }
+    pub(super) fn summary(&self, clusters: &Clusters) -> String {
+        let names = clusters.names();
+        let contact = match self.source() {
+            Some(SourceAtEnd::Listed) => "has answered",
+            Some(SourceAtEnd::Hindered) => "is alive, but truemirror cannot read it",
+            Some(SourceAtEnd::Silent) => "did not answer",
+            None => return String::new(),
         };
+
+        let loss = self.loss();
+        let is_explained = self.source() == Some(SourceAtEnd::Silent)
+            && loss.why_unknown() == Some(Unknown::SourceSilent);
+        let left = if is_explained {
+            loss.amount()
+        } else {
+            loss.in_words(names)
+        };
+        let source = names.source;
         let mut lines = vec![format!(
-            "mirror {mirror}: {source}; left at the source: {}",
-            self.loss()
+            "{}{source} {contact}; left at {source}: {left}",
+            clusters.prefix()
         )];
 
         let mut worst: Vec<_> = self.partitions().collect();
-        worst.retain(|partition| partition.stopped.falls_short());
+        worst.retain(|partition| {
+            partition.stopped.falls_short() && has_own_facts(partition.stopped)
+        });
         worst.sort_by_key(|partition| Reverse(partition.stopped.gravity()));
         lines.extend(worst.iter().take(NAMED_PARTITIONS).map(partition_line));
         if let more @ 1.. = worst.len().saturating_sub(NAMED_PARTITIONS) {
@@ -193,24 +195,27 @@ impl Results {
         lines.join("\n") + "\n"
     }
 
-    pub(super) fn warnings(&self, mirror: &str) -> String {
+    pub(super) fn warnings(&self, names: BySide<&str>) -> String {
+        let BySide {
+            source,
+            destination,
+        } = names;
         let mut text = String::new();
         if let Some(error) = &self.error {
             text.push_str(&format!(
-                "WARNING: the result of the stop is unknown, so the copy can lack records: \
-                 {error}. Run truemirror status.\n"
+                "WARNING: the result of the failover is unknown, so {destination} can lack \
+                 records: {error}\n  To see the result, run: truemirror status\n"
             ));
         }
         if self.source() == Some(SourceAtEnd::Silent) {
-            text.push_str(DEAD_SOURCE);
+            text.push_str(&dead_source_warning(names));
         }
 
         let short_topics = self.topics.values().filter(|result| result.falls_short());
         if let count @ 1.. = short_topics.count() {
             text.push_str(&format!(
-                "WARNING: the copy of {} lacks records of the source, or can lack some. Keep them \
-                 at the source. truemirror status --mirror {mirror} shows this until you \
-                 acknowledge it.\n",
+                "WARNING: {destination} lacks records of {}, or can lack some. Keep them at \
+                 {source}; truemirror status has this task.\n",
                 counted(count, "topic")
             ));
         }
@@ -232,14 +237,18 @@ impl Results {
     }
 
     /// Says why the copies count as incomplete: they lack more decided records than `max_loss`.
-    pub(super) fn owed_above(&self, max_loss: Option<u64>) -> Option<String> {
+    pub(super) fn owed_above(&self, max_loss: Option<u64>, names: BySide<&str>) -> Option<String> {
+        let BySide {
+            source,
+            destination,
+        } = names;
         let owed = self.topics.values().map(StopResult::owed_records);
         let owed = Count::up_to(owed.fold(0, i64::saturating_add));
         (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
             format!(
-                "writable, but incomplete: the source answers, and has records from before the \
-                 stop that the copy lacks ({owed}). Decide about them before you start the \
-                 clients at the destination"
+                "{destination} is writable, but incomplete: {source} answers, and has records from \
+                 before the failover that were not copied ({owed}).\n\
+                 Decide about them before you start the clients at {destination}."
             )
         })
     }
@@ -270,6 +279,29 @@ impl Results {
     }
 }
 
+pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
+    let BySide {
+        source,
+        destination,
+    } = names;
+    format!(
+        "WARNING: {source} does not answer, so {destination} can lack its newest records, \
+         partitions and topics.\n  \
+         A transaction can be in only some of its partitions: check the results of exactly-once \
+         applications.\n  \
+         Groups repeat the work since their copied commits, and new groups have no offsets.\n  \
+         They do not repeat work whose results were in a missing partition or topic.\n"
+    )
+}
+
+/// False if the silence of the source is all that is known, which the summary says once.
+fn has_own_facts(stopped: &StoppedPartition) -> bool {
+    stopped.ending != Ending::SourceSilent
+        || stopped.least_records > 0
+        || stopped.most_records.is_some()
+        || stopped.open_transactions > 0
+}
+
 fn partition_line(partition: &NamedPartition<'_>) -> String {
     let NamedPartition {
         topic,
@@ -280,13 +312,15 @@ fn partition_line(partition: &NamedPartition<'_>) -> String {
     let mut line = format!(
         "  {topic}-{index} ends at offset {} and lacks {}",
         stopped.end_offset,
-        stopped.loss()
+        stopped.loss().amount()
     );
     line.push_str(match stopped.ending {
-        Ending::CaughtUp if stopped.most_records > Some(0) => ", written during the stop",
+        Ending::CaughtUp if stopped.most_records > Some(0) => ", written during the failover",
         Ending::Halted => "; it was PAUSED or FAILED",
         Ending::GivenUp => "; the log of truemirror has the cause",
-        Ending::CaughtUp | Ending::SourceSilent | Ending::Unreported | Ending::Uncopied => "",
+        Ending::Unreported => "; its process has not reported",
+        Ending::Uncopied => "; it was not being copied",
+        Ending::CaughtUp | Ending::SourceSilent => "",
     });
     if let Ok(count @ 1..) = usize::try_from(stopped.open_transactions) {
         let transactions = counted(count, "open transaction");
@@ -309,6 +343,11 @@ const fn ending_name(ending: Ending) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NAMES: BySide<&str> = BySide {
+        source: "eu",
+        destination: "us",
+    };
 
     fn results(source: SourceAtEnd, partitions: Vec<StoppedPartition>) -> Results {
         let result = StopResult {
@@ -335,13 +374,13 @@ mod tests {
     #[test]
     fn the_summary_names_the_worst_partitions_first() {
         let lacks = [0, 3, 40, 1, 2, 5, 4].map(|records| lacking(records, Ending::Halted));
-        let summary = results(SourceAtEnd::Listed, lacks.to_vec()).summary("east");
+        let summary = results(SourceAtEnd::Listed, lacks.to_vec()).summary(&Clusters::example());
 
         let lines: Vec<_> = summary.lines().collect();
         assert_eq!(
             [lines[0], lines[1], lines[6]],
             [
-                "mirror east: the source has answered; left at the source: 55 records",
+                "eu has answered; left at eu: 55 records",
                 "  orders-2 ends at offset 100 and lacks 40 records; it was PAUSED or FAILED",
                 "  1 more partition; repeat the command with --json to see all",
             ]
@@ -353,7 +392,7 @@ mod tests {
         let given_up = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
         for (max_loss, is_incomplete) in [(None, true), (Some(39), true), (Some(40), false)] {
             assert_eq!(
-                given_up.owed_above(max_loss).is_some(),
+                given_up.owed_above(max_loss, NAMES).is_some(),
                 is_incomplete,
                 "{max_loss:?}"
             );
@@ -363,21 +402,24 @@ mod tests {
             SourceAtEnd::Silent,
             vec![StoppedPartition::at(100, Ending::SourceSilent)],
         );
-        assert_eq!(dead.owed_above(None), None);
-        assert!(dead.warnings("east").starts_with(DEAD_SOURCE));
+        assert_eq!(dead.owed_above(None, NAMES), None);
+        assert!(
+            dead.warnings(NAMES)
+                .starts_with("WARNING: eu does not answer")
+        );
     }
 
     #[test]
     fn a_missing_result_is_an_unknown_loss_and_a_warning() {
         let complete = results(SourceAtEnd::Listed, vec![lacking(0, Ending::CaughtUp)]);
         assert_eq!(
-            (complete.loss(), complete.warnings("east")),
+            (complete.loss(), complete.warnings(NAMES)),
             (Loss::NONE, String::new())
         );
 
         let mut partial = complete;
         partial.expect(&["orders".into(), "invoices".into()]);
         assert_eq!(partial.loss().records().most, None);
-        assert!(partial.warnings("east").contains("is unknown"));
+        assert!(partial.warnings(NAMES).contains("is unknown"));
     }
 }

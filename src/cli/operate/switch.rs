@@ -2,14 +2,14 @@
 //! enforces the verdict again when the switch begins. Must not do a step: the mirror's coordinator
 //! does, and `follow` prints it.
 
-use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_readiness::{Finding, SwitchVerdict};
+use truemirror_readiness::{Finding, Severity, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
@@ -17,13 +17,15 @@ use truemirror_wire::mirror_rpc::{BeginSwitchRequest, MirrorResponse, StopMirror
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::arguments::SwitchFlags;
-use super::console::{Output, confirm, eprint, print};
+use super::clusters::Clusters;
+use super::consent::Consent;
+use super::console::{eprint, print};
 use super::epochs;
 use super::findings::{self, CLUSTER_TIMEOUT};
-use super::follow::follow;
+use super::follow::{done_text, follow};
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 use super::target::Target;
-use super::writable::until_writable;
+use super::writable::WritableWait;
 
 /// The time limit of the call that begins or checks a switch. `--timeout` is for the switch.
 const CALL_TIMEOUT: Duration = Duration::from_secs(35);
@@ -42,38 +44,41 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
     let command = SwitchCommand {
         server: &target.server,
         mirror: &target.mirror,
+        clusters: &target.clusters,
         flags,
         selection: flags.topics.selection(),
+        consent: Consent::unless(flags.dry_run || flags.yes),
     };
-    if command.needs_consent() && !io::stdin().is_terminal() {
-        return Err(OperateError::NoConsent);
-    }
 
     let mut ended_at = None;
     loop {
         let verdict = findings::of_switch(command.server, command.mirror, &command.selection);
-        let mut verdict = Box::pin(verdict).await?;
+        let verdict = Box::pin(verdict).await;
+        let mut verdict = verdict.map_err(|error| command.consent.refusal(error))?;
         if flags.ignore_rights {
             verdict.ignore_rights();
         }
         if !verdict.switch_runs {
-            return command.begin(verdict).await;
+            return command.begin(&verdict).await;
         }
+
+        command.consent.ensure_possible()?;
 
         // This verdict has waived all obstacles, so the request must not begin a switch.
         let result = command.send(Request::DryRun).await?;
         if is_running(&result) {
             eprint(&findings::warnings(&verdict.findings))?;
-            return command.announce_and_follow(&result, verdict.due).await;
+            return command.announce_and_follow(&result, &verdict).await;
         }
 
         // The switch has ended, and the process that gave the verdict has not read this yet.
         if ended_at.get_or_insert_with(Instant::now).elapsed() >= CLUSTER_TIMEOUT {
             eprint(&format!(
-                "mirror {}: the last switch has ended, but the process at {} still shows it as \
+                "{}the last switch has ended, but the process at {} still shows it as \
                  running. Nothing was changed. Read the log of that process, and repeat the \
                  command.\n",
-                target.mirror, target.server.server
+                target.clusters.prefix(),
+                target.server.server
             ))?;
             return Ok(false);
         }
@@ -84,6 +89,12 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 /// The id 0 means that the request has only checked, or has found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
+}
+
+/// True for a finding that is over when a switch has moved its topics, so it is no warning.
+fn is_awaited(finding: &Finding) -> bool {
+    let lacks_copy = finding.is(Code::NotCopied) || finding.is(Code::FirstCopy);
+    finding.is_retried_by_switch || (finding.severity == Severity::Wait && lacks_copy)
 }
 
 /// The request for a process of an older version, which only this command guards. Its topics stand
@@ -115,20 +126,28 @@ enum Request {
 struct SwitchCommand<'a> {
     server: &'a ServerArgs,
     mirror: &'a str,
+    clusters: &'a Clusters,
     flags: &'a SwitchFlags,
+    consent: Consent,
     selection: Selection,
 }
 
 impl SwitchCommand<'_> {
-    const fn needs_consent(&self) -> bool {
-        !self.flags.dry_run && !self.flags.yes
+    fn needs_consent(&self) -> bool {
+        self.consent != Consent::Waived
     }
 
     /// Begins a new switch, unless the verdict, the server or the operator is against it.
-    async fn begin(&self, verdict: SwitchVerdict) -> Result<bool, OperateError> {
+    async fn begin(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let mirror = self.mirror;
         let flags = self.flags;
-        if !self.accepts_findings(verdict.findings, verdict.is_source_active)? {
+        let prefix = self.clusters.prefix();
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
+        if !self.accepts_findings(verdict)? {
+            self.consent.ensure_possible()?;
             return Ok(false);
         }
         if flags.raise_epochs && flags.yes && !flags.dry_run {
@@ -141,7 +160,8 @@ impl SwitchCommand<'_> {
         } else {
             Request::Switch
         };
-        let mut result = self.send(request).await?;
+        let result = self.send(request).await;
+        let mut result = result.map_err(|error| self.consent.refusal(error))?;
         if !is_running(&result) && !result.topics.is_empty() {
             print(&self.dry_run_text(&result))?;
             if flags.raise_epochs {
@@ -149,56 +169,60 @@ impl SwitchCommand<'_> {
             }
 
             if let Some(obstacle) = &result.obstacle {
-                eprint(&format!(
-                    "mirror {mirror}: the switch is refused: {obstacle}\n"
-                ))?;
+                eprint(&format!("{prefix}the switch is refused: {obstacle}\n"))?;
+                self.consent.ensure_possible()?;
                 return Ok(false);
             }
             if flags.dry_run {
                 print(&format!(
-                    "mirror {mirror}: ready to switch (dry run, nothing was changed)\n"
+                    "{prefix}ready to switch to {destination} (dry run, nothing was changed)\n"
                 ))?;
                 return Ok(true);
             }
 
-            confirm(
-                "\nThe copies become ordinary, writable topics, and their clients must move. Type \
-                 yes to switch: ",
-            )?;
+            eprint(&format!(
+                "The switch makes {destination} active, and the clients must leave {source}.\n"
+            ))?;
+            self.consent.obtain(&format!("switch to {destination}"))?;
             result = self.send(Request::Switch).await?;
         }
 
         if is_running(&result) {
-            self.announce_and_follow(&result, verdict.due).await
+            self.announce_and_follow(&result, verdict).await
         } else {
-            self.end_without_topics(result, verdict.due).await
+            self.end_without_topics(result, verdict).await
         }
     }
 
     /// Prints the findings. False if one of them is an obstacle.
-    fn accepts_findings(
-        &self,
-        findings: Vec<Finding>,
-        is_source_active: bool,
-    ) -> Result<bool, OperateError> {
-        let (obstacles, warnings): (Vec<_>, Vec<_>) =
-            findings.into_iter().partition(Finding::is_obstacle);
+    fn accepts_findings(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
+        let findings = verdict.findings.iter().cloned();
+        let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_obstacle);
+        let (waits, warnings): (Vec<_>, Vec<_>) = others.into_iter().partition(is_awaited);
         eprint(&findings::warnings(&warnings))?;
-        if obstacles.is_empty() {
+        for wait in waits {
+            print(&format!("A switch has to wait: {}\n", wait.text))?;
+        }
+        let Some(first) = obstacles.first() else {
             return Ok(true);
+        };
+        if let Some(invocation) = &self.server.invocation {
+            invocation.note_refusal(&first.text);
         }
 
-        let mirror = self.mirror;
-        for Finding { text, remedy, .. } in obstacles {
-            eprint(&format!(
-                "mirror {mirror}: the switch is refused: {text}; {remedy}\n"
-            ))?;
-        }
-        eprint(if is_source_active {
-            "Nothing was changed, and the clients of mirrored topics stay at the source.\n"
+        let prefix = self.clusters.prefix();
+        let label = format!("{prefix}the switch is refused: ");
+        eprint(&findings::labelled(&label, &obstacles))?;
+
+        let clients = if verdict.is_source_active {
+            format!(
+                ", and the clients of mirrored topics stay at {}.",
+                self.clusters.names().source
+            )
         } else {
-            "Nothing was changed. truemirror status names the active cluster.\n"
-        })?;
+            ". To see the active cluster, run: truemirror status".to_owned()
+        };
+        eprint(&format!("Nothing was changed{clients}\n"))?;
         Ok(false)
     }
 
@@ -206,10 +230,10 @@ impl SwitchCommand<'_> {
     async fn end_without_topics(
         &self,
         mut result: SwitchResult,
-        due: BTreeSet<Arc<str>>,
+        verdict: &SwitchVerdict,
     ) -> Result<bool, OperateError> {
-        let mirror = self.mirror;
-        if !self.has_moved_all(due, &[])? {
+        if !self.has_moved_all(verdict, &[])? {
+            self.consent.ensure_possible()?;
             return Ok(false);
         }
 
@@ -217,51 +241,77 @@ impl SwitchCommand<'_> {
         if self.needs_consent() {
             result = self.send(Request::Switch).await?;
             if is_running(&result) {
-                return self.announce_and_follow(&result, BTreeSet::new()).await;
+                return self.announce_and_follow(&result, verdict).await;
             }
         }
 
-        let stopped = counted(result.stopped.len(), "topic");
-        print(&format!(
-            "mirror {mirror}: nothing to do: {stopped} already switched or stopped\n"
-        ))?;
+        print(&self.clusters.nothing_to_do(result.stopped.len()))?;
         if self.flags.dry_run {
             return Ok(true);
         }
-        until_writable(self.server, mirror, &result.stopped, Output::Text).await
+
+        let wait = WritableWait {
+            server: self.server,
+            mirror: self.mirror,
+            clusters: self.clusters,
+            topics: result.stopped.into_iter().collect(),
+            repeat_command: self.clusters.command("switch", &self.flags.topics),
+            may_abandon_source: false,
+        };
+        let is_writable = Box::pin(wait.run()).await?;
+        if is_writable {
+            print(&self.clusters.address())?;
+        }
+        Ok(is_writable)
     }
 
     /// Names the switch that runs now, and follows it unless the command is a dry run.
     async fn announce_and_follow(
         &self,
         result: &SwitchResult,
-        due: BTreeSet<Arc<str>>,
+        verdict: &SwitchVerdict,
     ) -> Result<bool, OperateError> {
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
         let line = if !result.was_running {
-            format!("switching {}", counted(result.topics.len(), "topic"))
+            format!(
+                "Switching {} from {source} to {destination}",
+                counted(result.topics.len(), "topic")
+            )
         } else if self.flags.dry_run {
-            "this switch is running (dry run, nothing was changed)".to_owned()
+            format!("The switch to {destination} is running (dry run, nothing was changed)")
         } else {
-            "following the running switch, with the flags of its start".to_owned()
+            format!("Following the running switch to {destination}, with the flags of its start")
         };
-        print(&format!("mirror {}: {line}\n", self.mirror))?;
+        print(&(line + "\n"))?;
         if self.flags.dry_run {
             return Ok(true);
         }
 
-        match follow(self.server, self.mirror, result.id, self.flags.fence).await? {
-            Some(finished) => self.has_moved_all(due, &finished.topics),
-            None => Ok(false),
-        }
+        let following = follow(
+            self.server,
+            self.mirror,
+            self.clusters,
+            result.id,
+            self.flags.fence,
+        );
+        let Some(finished) = following.await? else {
+            return Ok(false);
+        };
+        print(&done_text(self.clusters, &finished, verdict.fences_source))?;
+        self.has_moved_all(verdict, &finished.topics)
     }
 
     /// Exit code 0 promises that each topic of the verdict has moved. Names the topics that are
     /// `due` and not `moved`.
     fn has_moved_all(
         &self,
-        mut due: BTreeSet<Arc<str>>,
+        verdict: &SwitchVerdict,
         moved: &[Arc<str>],
     ) -> Result<bool, OperateError> {
+        let mut due = verdict.due.clone();
         for topic in moved {
             due.remove(topic);
         }
@@ -269,11 +319,15 @@ impl SwitchCommand<'_> {
             return Ok(true);
         }
 
+        let mut waits = verdict.findings.clone();
+        waits.retain(is_awaited);
+        eprint(&findings::warnings(&waits))?;
         eprint(&format!(
-            "mirror {}: not switched, because the copy has not begun: {}. Keep these clients at \
-             the source, follow the WARNING, and repeat the command.\n",
-            self.mirror,
-            abridged(&Vec::from_iter(due), NAMED_TOPICS)
+            "{}not switched, because the copy has not begun: {}\n\
+             Keep these clients at {}, follow the WARNING, and repeat the command.\n",
+            self.clusters.prefix(),
+            abridged(&Vec::from_iter(due), NAMED_TOPICS),
+            self.clusters.names().source
         ))?;
         Ok(false)
     }
@@ -322,11 +376,15 @@ impl SwitchCommand<'_> {
 
     /// The topics and the active clients of a dry run.
     fn dry_run_text(&self, result: &SwitchResult) -> String {
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
         let clients = result.active.iter();
         let clients: String = clients.flat_map(|line| ["\n  ", &**line]).collect();
         format!(
-            "mirror {}: {} to switch: {}\nActive clients:{}\n",
-            self.mirror,
+            "{}{} to switch from {source} to {destination}: {}\nActive clients:{}\n",
+            self.clusters.prefix(),
             counted(result.topics.len(), "topic"),
             abridged(&result.topics, NAMED_TOPICS),
             if clients.is_empty() {

@@ -5,6 +5,7 @@ use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};
 
 use super::arguments::{MirrorArgs, RouteArgs};
+use super::clusters::Clusters;
 use super::console::eprint;
 use super::findings::{CLUSTER_TIMEOUT, request_report};
 use super::route::{Responder, Route, SEARCH_TIMEOUT, first_responder, runs_mirror};
@@ -15,6 +16,18 @@ use super::server::{OperateError, ServerArgs};
 pub struct Target {
     pub server: ServerArgs,
     pub mirror: String,
+    pub(super) clusters: Clusters,
+}
+
+impl Target {
+    /// A mirror of which only the name is known.
+    pub fn new(server: ServerArgs, mirror: &str) -> Self {
+        Self {
+            server,
+            mirror: mirror.to_owned(),
+            clusters: Clusters::unnamed(mirror),
+        }
+    }
 }
 
 /// How a command chooses between the mirrors of a pair.
@@ -71,12 +84,7 @@ pub(crate) async fn find_target(
                 (None, verdicts.await)
             }
             // The command itself reports the listener that does not respond.
-            (_, Some(name)) => {
-                return Ok(Target {
-                    server: args.server.clone(),
-                    mirror: name.to_owned(),
-                });
-            }
+            (_, Some(name)) => return Ok(Target::new(args.server.clone(), name)),
             (_, None) => return Err(error),
         },
     };
@@ -85,14 +93,16 @@ pub(crate) async fn find_target(
         None => route.listeners.last().unwrap_or(&args.server).clone(),
     };
 
-    let mirror = match sufficient_name {
-        Some(name) if !verdicts.iter().any(|verdict| verdict.mirror == name) => name.to_owned(),
+    let (mirror, clusters) = match sufficient_name {
+        Some(name) if !verdicts.iter().any(|verdict| verdict.mirror == name) => {
+            (name.to_owned(), Clusters::unnamed(name))
+        }
         _ => {
             let verdict = choose_mirror(verdicts, args.name(), choice, responder.as_ref()).await?;
             if responder.is_none() || !verdict.is_local {
                 responder = Some(find_process(&route, &verdict, &listener, choice).await?);
             }
-            verdict.mirror
+            (verdict.mirror.clone(), Clusters::of(verdict))
         }
     };
 
@@ -100,7 +110,11 @@ pub(crate) async fn find_target(
         Some(responder) => healthy_listener(responder, &mirror).await,
         None => listener,
     };
-    Ok(Target { server, mirror })
+    Ok(Target {
+        server,
+        mirror,
+        clusters,
+    })
 }
 
 /// The verdict on the mirror that the command means. If the first report leaves the direction of
@@ -132,8 +146,8 @@ async fn choose_mirror(
         }
     }
 
-    if let Choice::Move { verb, .. } = choice {
-        check_direction(&verdict, &verdicts, verb)?;
+    if choice.moves_clients() {
+        check_direction(&verdict, &verdicts)?;
     }
     Ok(verdict)
 }
@@ -170,7 +184,7 @@ fn only_match(
         return Err(OperateError::Choice(text.to_owned()));
     }
 
-    let mut text = "the command must mean exactly one of these mirrors:".to_owned();
+    let mut text = "the command must mean exactly one of these directions:".to_owned();
     for verdict in verdicts {
         let flags = if choice.moves_clients() {
             verdict.flags_for_all()
@@ -184,13 +198,9 @@ fn only_match(
     Err(OperateError::Choice(text))
 }
 
-/// For a pair: fails if the clients would move to a dead cluster, and warns if they are at the
-/// destination already.
-fn check_direction(
-    verdict: &Verdict,
-    verdicts: &[Verdict],
-    verb: &str,
-) -> Result<(), OperateError> {
+/// For a pair: fails if the clients would move to a dead cluster, and warns if a silent cluster
+/// can have taken them over.
+fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), OperateError> {
     let is_way_back = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
     let Some(way_back) = verdicts.iter().find(is_way_back) else {
         return Ok(());
@@ -212,22 +222,15 @@ fn check_direction(
         };
         return Err(OperateError::Elsewhere(text));
     }
-    if !verdict.stands_by() {
+    if !verdict.stands_by() || verdict.source.answers == Some(true) {
         return Ok(());
     }
 
-    let line = match verdict.source.answers {
-        Some(true) => format!(
-            "{to} is active already. To move the clients to {from}, run: truemirror {verb} \
-             {flags}\n"
-        ),
-        Some(false) | None => format!(
-            "{to} was active when it last heard of {from}, which does not answer. If {from} has \
-             taken over since, both clusters stay writable when it returns, and truemirror status \
-             shows a conflict\n"
-        ),
-    };
-    eprint(&line)
+    eprint(&format!(
+        "{to} was active when it last heard of {from}, which does not answer.\n\
+         If {from} has taken over since, both stay writable when it is back, and truemirror status \
+         shows a conflict.\n"
+    ))
 }
 
 /// A process of the mirror, among the members of its group and the listeners of the route. The
@@ -252,26 +255,32 @@ async fn find_process(
     }
 
     let site = &verdict.destination.name;
-    let command = match choice {
-        Choice::Move { verb, to: Some(to) } => {
-            format!("truemirror {verb} --to {to}, with the other flags of this command")
-        }
-        _ => format!("this command with --mirror {mirror}"),
+    let repeat = match choice.destination() {
+        Some(_) => "repeat this command".to_owned(),
+        None => format!("repeat this command with --mirror {mirror}"),
     };
+    let has_sites = route
+        .config
+        .as_ref()
+        .is_some_and(|config| config.other_site.is_some());
+    let site_flag = if has_sites {
+        format!(" --site {site}")
+    } else {
+        String::new()
+    };
+
     let text = match processes {
         Some([process, ..]) => format!(
-            "mirror {mirror} runs on host {}, and its listener {} does not answer from here. Run \
-             there: {command}",
-            process.host, process.listener
+            "truemirror at {site} does not answer from here at {}. On its host {}, {repeat}",
+            process.listener, process.host
         ),
         Some([]) => format!(
-            "no process of mirror {mirror} runs. Start truemirror beside {site}, and run there: \
-             {command}"
+            "truemirror does not run at {site}. Start it there, and then {repeat}: truemirror \
+             run{site_flag}"
         ),
-        None => format!(
-            "no process of mirror {mirror} answers from here. Run on a host of truemirror at \
-             {site}: {command}"
-        ),
+        None => {
+            format!("truemirror at {site} does not answer from here. On one of its hosts, {repeat}")
+        }
     };
     Err(OperateError::Elsewhere(text))
 }

@@ -1,15 +1,21 @@
-//! Waits until stopped topics are writable (`stop --wait`). Must not change anything.
+//! Waits until the topics of a failover or a switch are writable, and says which partitions hold
+//! it up. Must not change anything.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::source_liveness::RECORDS;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::Depth;
 use truemirror_terminal::output::counted;
-use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic};
+use truemirror_wire::mirror_rpc::DescribedMirror;
 
-use super::console::{Output, eprint};
+use super::causes::{by_cause, in_state};
+use super::clusters::Clusters;
+use super::console::eprint;
 use super::findings::request_report;
 use super::members::{find_mirror, gather};
 use super::server::{OperateError, ServerArgs};
@@ -17,90 +23,168 @@ use super::show::state_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Why one of the sorted `topics` is not writable yet.
-fn first_obstacle(mirror: &DescribedMirror, topics: &[Arc<str>]) -> Option<String> {
-    mirror
-        .topics
-        .iter()
-        .filter(|topic| topics.binary_search(&topic.topic_name).is_ok())
-        .find_map(obstacle)
+/// A command that has waited this long gives the causes.
+const SHORT_WAIT: Duration = Duration::from_secs(5);
+
+const SHOWN_CAUSES: usize = 5;
+
+/// The causes for which topics are not writable yet.
+struct Delay {
+    causes: Vec<String>,
+    /// A partition may still wait for the last records of the source.
+    awaits_source: bool,
 }
 
-fn obstacle(topic: &DescribedMirrorTopic) -> Option<String> {
-    let name = &topic.topic_name;
-    for partition in &topic.partitions {
-        if state_of(partition) != PartitionState::Stopped {
-            let index = partition.partition_index;
-            let state = &partition.state_value;
-            return Some(match &partition.error_message {
-                Some(reason) => format!("{name}-{index} is {state}: {reason}"),
-                None => format!("{name}-{index} is {state}"),
+impl Delay {
+    fn of_process(cause: String) -> Self {
+        Self {
+            causes: vec![cause],
+            awaits_source: false,
+        }
+    }
+
+    fn of_topics(
+        mirror: &DescribedMirror,
+        names: &BTreeSet<Arc<str>>,
+        source: &str,
+    ) -> Option<Self> {
+        let topics = mirror.topics.iter();
+        let topics: Vec<_> = topics
+            .filter(|topic| names.contains(&topic.topic_name))
+            .collect();
+        let mut states = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(state_of);
+        let awaits_source = states.any(|state| state == PartitionState::Stopping);
+
+        let mut causes = Vec::new();
+        for cause in by_cause(&topics, |one| state_of(one) != PartitionState::Stopped) {
+            causes.push(match cause.reason {
+                Some(reason) => format!("{}: {reason}", cause.subject()),
+                None if cause.state == PartitionState::Stopping.name() => format!(
+                    "{}: waiting for the last records of {source}",
+                    cause.subject()
+                ),
+                None => cause.subject(),
             });
         }
+
+        // The configs come back after the partitions have stopped.
+        let held: Vec<_> = topics
+            .iter()
+            .filter(|topic| !topic.held_configs.is_empty() || topic.write_denied)
+            .map(|topic| &topic.topic_name)
+            .collect();
+        if causes.is_empty() && !held.is_empty() {
+            causes.push(in_state(
+                &held,
+                "waiting for the configs and ACLs of a writable topic",
+            ));
+        }
+        (!causes.is_empty()).then_some(Self {
+            causes,
+            awaits_source,
+        })
     }
 
-    let is_held = !topic.held_configs.is_empty() || topic.write_denied;
-    is_held.then(|| format!("topic {name} does not have its own configs yet"))
+    fn lines(&self) -> String {
+        let shown = self.causes.iter().take(SHOWN_CAUSES);
+        let mut text: String = shown.flat_map(|cause| ["  ", cause, "\n"]).collect();
+        if let more @ 1.. = self.causes.len().saturating_sub(SHOWN_CAUSES) {
+            text.push_str(&format!("  and {}\n", counted(more, "more cause")));
+        }
+        text
+    }
 }
 
-/// Asks the processes why one of the sorted `topics` is not writable yet.
-async fn request_obstacle(
-    server: &ServerArgs,
-    mirror: &str,
-    topics: &[Arc<str>],
-) -> Result<Option<String>, OperateError> {
-    let describe = async || {
-        let gathered = gather(server, Some(mirror)).await?;
-        Ok::<_, OperateError>(first_obstacle(find_mirror(&gathered, mirror)?, topics))
-    };
-    if let Some(reason) = describe().await? {
-        return Ok(Some(reason));
-    }
-
-    // A process that has just started describes no topic at all. So only a description after its
-    // loading counts.
-    let request = Depth::Names.request(Some(mirror), server.timeout);
-    let report = request_report(server, &request, server.timeout).await?;
-    if report.is_loading {
-        return Ok(Some(
-            "the process is still reading the state topic".to_owned(),
-        ));
-    }
-    describe().await
+pub(super) struct WritableWait<'w> {
+    /// Its time limit is that of the wait.
+    pub(super) server: &'w ServerArgs,
+    pub(super) mirror: &'w str,
+    pub(super) clusters: &'w Clusters,
+    pub(super) topics: BTreeSet<Arc<str>>,
+    /// The command that waits again.
+    pub(super) repeat_command: String,
+    /// True for a failover that has no `--abandon-source` yet.
+    pub(super) may_abandon_source: bool,
 }
 
-/// True if the topics become writable within `--timeout`. A process may restart meanwhile.
-pub(super) async fn until_writable(
-    server: &ServerArgs,
-    mirror: &str,
-    topics: &[Arc<str>],
-    output: Output,
-) -> Result<bool, OperateError> {
-    let mut topics = topics.to_vec();
-    topics.sort();
-    topics.dedup();
+impl WritableWait<'_> {
+    /// True if the topics become writable in time. A process may restart meanwhile.
+    pub(super) async fn run(&self) -> Result<bool, OperateError> {
+        let started_at = Instant::now();
+        let mut has_explained = false;
+        loop {
+            let delay = match self.request_delay().await {
+                Ok(None) => return Ok(true),
+                Ok(Some(delay)) => delay,
+                Err(error) => Delay::of_process(error.first_line()),
+            };
 
-    let started_at = Instant::now();
-    loop {
-        let reason = match request_obstacle(server, mirror, &topics).await {
-            Ok(None) => {
-                let writable = counted(topics.len(), "topic");
-                output.say(&format!("mirror {mirror}: {writable} writable\n"))?;
-                return Ok(true);
+            let waited = started_at.elapsed();
+            if waited >= self.server.timeout {
+                let time = format!("after {}", humantime::format_duration(self.server.timeout));
+                let advice = format!(
+                    "truemirror goes on without this command. To wait again, run: {}",
+                    self.repeat_command
+                );
+                self.explain(&delay, &time, advice)?;
+                return Ok(false);
             }
-            Ok(Some(reason)) => reason,
-            Err(error) => error.first_line(),
+            if waited >= SHORT_WAIT && !has_explained {
+                let advice = "This command keeps waiting. For remedies, run: truemirror status";
+                self.explain(&delay, "yet", advice.to_owned())?;
+                has_explained = true;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn request_delay(&self) -> Result<Option<Delay>, OperateError> {
+        let Self { server, mirror, .. } = *self;
+        let describe = async || {
+            let gathered = gather(server, Some(mirror)).await?;
+            let described = find_mirror(&gathered, mirror)?;
+            let source = self.clusters.names().source;
+            Ok::<_, OperateError>(Delay::of_topics(described, &self.topics, source))
+        };
+        if let Some(delay) = describe().await? {
+            return Ok(Some(delay));
+        }
+
+        // A process that has just started describes no topic at all. So only a description after
+        // its loading counts.
+        let request = Depth::Names.request(Some(mirror), server.timeout);
+        let report = request_report(server, &request, server.timeout).await?;
+        if report.is_loading {
+            let cause = "the process is still reading the state topic";
+            return Ok(Some(Delay::of_process(cause.to_owned())));
+        }
+        describe().await
+    }
+
+    /// `advice` is for a delay that `--abandon-source` cannot end.
+    fn explain(&self, delay: &Delay, time: &str, advice: String) -> Result<(), OperateError> {
+        let BySide {
+            source,
+            destination,
+        } = self.clusters.names();
+        let advice = if delay.awaits_source && self.may_abandon_source {
+            format!(
+                "The failover goes on, and waits up to {} s for each answer of {source}.\n\
+                 To give up the last records of {source} now, run: {} --abandon-source",
+                RECORDS.as_secs(),
+                self.repeat_command
+            )
+        } else {
+            advice
         };
 
-        if started_at.elapsed() >= server.timeout {
-            let text = format!(
-                "mirror {mirror}: not writable after {}: {reason}\nThe stop goes on. Repeat the \
-                 command to wait longer.\n",
-                humantime::format_duration(server.timeout)
-            );
-            eprint(&text)?;
-            return Ok(false);
-        }
-        sleep(PAUSE).await;
+        eprint(&format!(
+            "{}{destination} is not writable {time}, so start no client there:\n{}{advice}\n",
+            self.clusters.prefix(),
+            delay.lines()
+        ))
     }
 }

@@ -28,7 +28,7 @@ pub(crate) enum ClustersError {
     #[error("{cluster} does not answer, and a replay needs both clusters: {cause}")]
     Silent { cluster: Arc<str>, cause: String },
     #[error(
-        "cannot read {topic} at {cluster}, so the active cluster is unknown; run truemirror check"
+        "cannot read {topic} at {cluster}, so the active cluster is unknown. Run: truemirror check"
     )]
     StatesUnread { cluster: Arc<str>, topic: String },
     #[error("{0}")]
@@ -38,9 +38,9 @@ pub(crate) enum ClustersError {
 /// Why a topic cannot get its rescued records now.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unwritable {
-    #[error("both clusters have taken the topic over; end the conflict as truemirror status says")]
+    #[error("both clusters have taken the topic over. To end the conflict, run: truemirror status")]
     Conflict,
-    #[error("no command says which cluster is active for the topic; see truemirror status")]
+    #[error("no command says which cluster is active for the topic. Run: truemirror status")]
     NoActiveCluster,
     #[error("{cluster} is active, but has no such topic; create it")]
     Missing { cluster: Arc<str> },

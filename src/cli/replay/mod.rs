@@ -4,6 +4,7 @@
 mod clusters;
 mod job;
 mod report;
+mod summary;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
@@ -21,6 +22,7 @@ use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
 use self::clusters::{Clusters, ClustersError, RescueTopic};
 use self::job::{Job, Mode};
 use self::report::{Ending, Row};
+use self::summary::Summary;
 use crate::operate::TopicArgs;
 
 /// Arguments of `replay`.
@@ -57,7 +59,7 @@ pub(crate) enum ReplayCommandError {
          confirmation: add --yes to go on, or --dry-run to see the effect."
     )]
     NoConsent,
-    #[error("no rescue topic belongs to {0}; truemirror status names the rescue topics")]
+    #[error("no rescue topic belongs to {0}. To see the rescue topics, run: truemirror status")]
     NoRescueTopic(Arc<str>),
     #[error(transparent)]
     Clusters(#[from] ClustersError),
@@ -77,8 +79,7 @@ impl ReplayCommandError {
     }
 }
 
-/// Returns the exit code.
-pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<u8, ReplayCommandError> {
+pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, ReplayCommandError> {
     let needs_consent = !args.dry_run && !args.yes;
     if needs_consent && !io::stdin().is_terminal() {
         return Err(ReplayCommandError::NoConsent);
@@ -116,7 +117,7 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<u8, Replay
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(ReplayCommandError::Output)?;
-    Ok(report::exit_code(&rows))
+    Ok(Summary::of(&rows))
 }
 
 /// The mirror of this name or with this pair, or all mirrors.

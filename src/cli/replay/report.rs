@@ -126,7 +126,7 @@ impl Row {
         match &self.ending {
             Ending::LeftOut(cause @ LeftOut::Replayed) => lines.push(cause.to_string()),
             Ending::LeftOut(cause) => lines.push(format!(
-                "left out: {cause}; to send it anyway, use --topics {}",
+                "left out: {cause}\n  to send it anyway, run: truemirror replay --topics {}",
                 self.rescue.topic
             )),
             Ending::Failed(cause) => lines.push(format!("FAILED: {cause}")),
@@ -178,7 +178,7 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
 
 pub(super) fn text(rows: &[Row]) -> String {
     if rows.is_empty() {
-        return "There is no rescue topic.\n".to_owned();
+        return "There is no rescue topic, so there is nothing to do.\n".to_owned();
     }
 
     // A write to a string cannot fail.

@@ -37,6 +37,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
         "copy the last commits",
         "2 topics switched",
         "Start the clients",
+        &format!("bootstrap.servers={to}\n"),
     ] {
         assert!(printed.contains(words), "{printed}");
     }
@@ -45,7 +46,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
     arrives(source, destination, &[&old, &new]).await;
     produce(destination, &new, 0, &records(4, 1)).await;
     let again = done(&mut daemon, &SWITCH).await;
-    assert!(again.contains("2 topics already switched"), "{again}");
+    assert!(again.contains("active already for 2 topics"), "{again}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,12 +26,14 @@ const HANG: Duration = Duration::from_secs(300);
 
 /// The scripted responses of a listener, and the requests that it received.
 #[derive(Debug, Default)]
-struct Script {
+pub(super) struct Script {
     list: ListClusterMirrorsResponse,
-    describe: DescribeClusterMirrorsResponse,
+    pub(super) describe: DescribeClusterMirrorsResponse,
     /// The verdicts for the next switches. Without a verdict, the listener does not know the call.
     verdicts: Vec<Value>,
-    switch: SwitchResult,
+    /// The report at every depth, in place of `verdicts`.
+    pub(super) report: Option<Value>,
+    pub(super) switch: SwitchResult,
     /// The first answers to changes are COORDINATOR_LOAD_IN_PROGRESS, so often.
     loading: usize,
     /// The process says that it has not read the state topic to its end.
@@ -42,7 +44,7 @@ struct Script {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Scripted(Arc<Mutex<Script>>);
+pub(super) struct Scripted(pub(super) Arc<Mutex<Script>>);
 
 impl Scripted {
     /// Notes what was asked, and answers for the topics: whose name begins with "bad" is refused.
@@ -67,6 +69,10 @@ impl Scripted {
             name,
         };
         Ok(names.into_iter().map(result).collect())
+    }
+
+    pub(super) fn has_only_dry_runs(&self) -> bool {
+        self.asked().iter().all(|one| one.contains("dry_run: true"))
     }
 
     fn asked(&self) -> Vec<String> {
@@ -139,6 +145,13 @@ impl Service for Scripted {
             };
         }
 
+        if let Some(report) = &script.report {
+            return DescribeReadinessResponse {
+                report: report.to_string().into(),
+                ..DescribeReadinessResponse::default()
+            };
+        }
+
         let verdicts = &mut script.verdicts;
         if request.depth < WITH_LAG || verdicts.is_empty() {
             return DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
@@ -180,12 +193,12 @@ impl Service for Scripted {
 
 /// Listeners that are gone with the test.
 #[derive(Default)]
-struct Listeners {
+pub(super) struct Listeners {
     tasks: JoinSet<()>,
 }
 
 impl Listeners {
-    async fn start(&mut self) -> (SocketAddr, Scripted) {
+    pub(super) async fn start(&mut self) -> (SocketAddr, Scripted) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let service = Scripted::default();
@@ -209,10 +222,10 @@ impl Listeners {
 
 /// The exit code and output of a command.
 #[derive(Debug)]
-struct Outcome {
-    code: i32,
-    stdout: String,
-    stderr: String,
+pub(super) struct Outcome {
+    pub(super) code: i32,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
 }
 
 fn command(server: SocketAddr, arguments: &str) -> Command {
@@ -227,7 +240,7 @@ fn command(server: SocketAddr, arguments: &str) -> Command {
     command
 }
 
-async fn run(server: SocketAddr, arguments: &str) -> Outcome {
+pub(super) async fn run(server: SocketAddr, arguments: &str) -> Outcome {
     let output = timeout(HANG, command(server, arguments).output());
     let output = output.await.expect("the command ends").unwrap();
     Outcome {
@@ -245,7 +258,7 @@ fn cells(text: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-fn partition(index: i32, state: &str) -> DescribedMirrorPartition {
+pub(super) fn partition(index: i32, state: &str) -> DescribedMirrorPartition {
     DescribedMirrorPartition {
         partition_index: index,
         state_value: state.into(),
@@ -253,7 +266,7 @@ fn partition(index: i32, state: &str) -> DescribedMirrorPartition {
     }
 }
 
-fn topic(name: &str, partitions: Vec<DescribedMirrorPartition>) -> DescribedMirrorTopic {
+pub(super) fn topic(name: &str, partitions: Vec<DescribedMirrorPartition>) -> DescribedMirrorTopic {
     DescribedMirrorTopic {
         topic_name: name.into(),
         partitions,
@@ -262,7 +275,7 @@ fn topic(name: &str, partitions: Vec<DescribedMirrorPartition>) -> DescribedMirr
     }
 }
 
-fn mirror(name: &str, topics: Vec<DescribedMirrorTopic>) -> DescribedMirror {
+pub(super) fn mirror(name: &str, topics: Vec<DescribedMirrorTopic>) -> DescribedMirror {
     DescribedMirror {
         mirror_name: name.into(),
         desired_state: 2,
@@ -385,7 +398,7 @@ async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
     );
     assert_eq!(
         rest[1],
-        "orders: configs set back when you stop mirroring: retention.ms=10, compression.type=(broker default)"
+        "orders: configs set back at a switch or a failover: retention.ms=10, compression.type=(broker default)"
     );
     assert_eq!(
         rest[2],
@@ -624,7 +637,7 @@ async fn a_dry_run_says_so_to_the_server_and_to_people() {
         (
             "stop --mirror m --topics a --dry-run",
             "a: would be stopped",
-            "mirror m: 1 topic would be stopped (dry run, nothing was changed)",
+            "To lose nothing if the source lives, run instead: truemirror switch --mirror m --topics a",
         ),
         (
             "recover --mirror m --topics a --dry-run",
@@ -718,7 +731,7 @@ async fn patterns_and_all_mean_the_topics_with_something_to_do() {
     assert_eq!(outcome.code, 1);
     assert_eq!(
         outcome.stderr,
-        "mirror west: no topic matches \"x.*\", \"y+\"; truemirror describe --mirror west lists its topics\n"
+        "mirror west: no topic matches \"x.*\", \"y+\"\nTo list its topics, run: truemirror describe --mirror west\n"
     );
     assert_eq!(service.asked().len(), asked);
 }
@@ -743,7 +756,10 @@ async fn a_stop_fails_if_the_server_does_not_confirm_that_it_raises_the_epochs()
         "{outcome:?}"
     );
     assert!(
-        rest.starts_with("--raise-epochs has no effect on orders: "),
+        rest.lines()
+            .last()
+            .unwrap()
+            .starts_with("--raise-epochs has no effect on orders: "),
         "{outcome:?}"
     );
     assert!(service.asked()[0].contains("raise_epochs: true"));
@@ -784,7 +800,7 @@ async fn stop_without_a_terminal_needs_consent() {
     let (server, service) = listeners.start().await;
     let outcome = run(server, "stop --mirror east --topics orders").await;
     assert_eq!(outcome.code, 2, "{outcome:?}");
-    for part in ["one-way", "--yes", "--dry-run", "pause is reversible"] {
+    for part in ["one-way", "--yes", "It can lose", "pause is reversible"] {
         assert!(outcome.stderr.contains(part), "{part} in {outcome:?}");
     }
     assert_eq!(service.asked(), Vec::<String>::new());
@@ -807,7 +823,7 @@ async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_
     for (is_reading_states, code, words) in [
         (true, 1, "still reading the state topic"),
         (false, 0, "1 topic writable"),
-        (false, 0, "WARNING: the result of the stop is unknown"),
+        (false, 0, "WARNING: the result of the failover is unknown"),
     ] {
         service.0.lock().unwrap().is_reading_states = is_reading_states;
         let arguments = "stop --mirror east --topics orders --yes --wait --timeout 3s";
@@ -846,7 +862,7 @@ async fn switch_without_a_terminal_needs_consent() {
     assert_eq!(outcome.code, 2, "{outcome:?}");
     assert!(outcome.stderr.contains("--yes"), "{outcome:?}");
     assert!(!outcome.stderr.contains("stop"), "{outcome:?}");
-    assert_eq!(service.asked(), Vec::<String>::new());
+    assert!(service.has_only_dry_runs());
 }
 
 #[tokio::test]
@@ -867,7 +883,7 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
         ..SwitchResult::default()
     };
     for (verdicts, code, words) in [
-        ([&running, &moved], 0, "1 topic already switched"),
+        ([&running, &moved], 0, "active already for 1 topic"),
         ([&running, &due], 1, "the copy has not begun: orders"),
         ([&due, &moved], 1, "the copy has not begun: orders"),
     ] {
@@ -944,7 +960,7 @@ async fn stop_asks_at_a_terminal() {
         drop(stdin);
         let shown = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(code), "{answer:?}: {shown}");
-        for part in ["one-way", "topics  orders, x", "Type yes"] {
+        for part in ["one-way", "for 2 topics: orders, x", "Type yes"] {
             assert!(shown.contains(part), "{part} in {shown}");
         }
         assert_eq!(shown.contains("nothing was changed"), code == 1, "{shown}");

@@ -1,0 +1,65 @@
+//! Groups partitions by their state and its cause, so that a message has each cause once. Must not
+//! send requests.
+
+use std::collections::BTreeMap;
+
+use truemirror_domain::types::TopicPartition;
+use truemirror_terminal::output::abridged;
+use truemirror_wire::mirror_rpc::{DescribedMirrorPartition, DescribedMirrorTopic};
+use truemirror_wire::reason_text;
+
+const NAMED_PARTITIONS: usize = 5;
+
+/// The partitions with one state and one code of their reasons.
+pub(super) struct Cause<'d> {
+    pub(super) partitions: Vec<TopicPartition>,
+    pub(super) state: &'d str,
+    /// That of the first partition. The others can differ in their offsets.
+    pub(super) reason: Option<&'d str>,
+}
+
+impl Cause<'_> {
+    /// A phrase such as "orders-0, orders-1 are FAILED".
+    pub(super) fn subject(&self) -> String {
+        let names: Vec<_> = self.partitions.iter().map(ToString::to_string).collect();
+        in_state(&names, self.state)
+    }
+}
+
+/// Says that these topics or partitions have a state.
+pub(super) fn in_state(names: &[impl AsRef<str>], state: &str) -> String {
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    format!("{} {verb} {state}", abridged(names, NAMED_PARTITIONS))
+}
+
+pub(super) fn by_cause<'d>(
+    topics: &[&'d DescribedMirrorTopic],
+    is_concerned: impl Fn(&DescribedMirrorPartition) -> bool,
+) -> Vec<Cause<'d>> {
+    let mut causes = BTreeMap::new();
+    for topic in topics {
+        for partition in topic.partitions.iter().filter(|one| is_concerned(one)) {
+            let state = &*partition.state_value;
+            let reason = partition.error_message.as_deref();
+            let code_or_text = reason.map(|text| {
+                reason_text::decode(text)
+                    .code_name()
+                    .unwrap_or(text)
+                    .to_owned()
+            });
+
+            let cause = causes
+                .entry((state, code_or_text))
+                .or_insert_with(|| Cause {
+                    partitions: Vec::new(),
+                    state,
+                    reason,
+                });
+            cause.partitions.push(TopicPartition::of(
+                &topic.topic_name,
+                partition.partition_index,
+            ));
+        }
+    }
+    causes.into_values().collect()
+}

@@ -1,0 +1,134 @@
+//! The two clusters of a command's mirror, for its messages: their names, the address for the
+//! clients, and the commands that move them. Must not send requests.
+
+use truemirror_domain::side::BySide;
+use truemirror_kafka::cluster::tools::quoted;
+use truemirror_readiness::Verdict;
+use truemirror_terminal::output::counted;
+
+use super::topics::TopicArgs;
+
+pub(super) const RESTART: &str = "A client that is not restarted can lose writes or skip records.";
+
+#[derive(Debug)]
+pub(super) struct Clusters {
+    /// The verdict from before the command. Without a process that gives one, it has only the name
+    /// of the mirror.
+    verdict: Verdict,
+}
+
+impl Clusters {
+    pub(super) const fn of(verdict: Verdict) -> Self {
+        Self { verdict }
+    }
+
+    pub(super) fn unnamed(mirror: &str) -> Self {
+        Self::of(Verdict {
+            mirror: mirror.to_owned(),
+            ..Verdict::default()
+        })
+    }
+
+    pub(super) fn names(&self) -> BySide<&str> {
+        self.verdict.cluster_words()
+    }
+
+    pub(super) const fn is_pair(&self) -> bool {
+        self.verdict.pair.is_some()
+    }
+
+    /// True if the names of the clusters are enough to tell the mirror.
+    pub(super) fn is_named_pair(&self) -> bool {
+        self.is_pair() && self.verdict.destination.given_name().is_some()
+    }
+
+    /// The start of a line with a result.
+    pub(super) fn prefix(&self) -> String {
+        if self.is_named_pair() {
+            String::new()
+        } else {
+            format!("mirror {}: ", self.verdict.mirror)
+        }
+    }
+
+    /// The `switch` or `failover` of these topics to the destination.
+    pub(super) fn command(&self, verb: &str, topics: &TopicArgs) -> String {
+        if topics.all {
+            return format!("truemirror {verb} {}", self.verdict.flags_for_all());
+        }
+
+        let direction = if self.is_named_pair() {
+            format!("--to {}", self.verdict.destination.name)
+        } else {
+            format!("--mirror {}", self.verdict.mirror)
+        };
+        format!(
+            "truemirror {verb} {direction} --topics {}",
+            quoted(&topics.topics.join(","))
+        )
+    }
+
+    /// The answer to a `switch` or `failover` whose topics are at the destination.
+    pub(super) fn nothing_to_do(&self, topic_count: usize) -> String {
+        let BySide {
+            source,
+            destination,
+        } = self.names();
+        let mut text = format!(
+            "{}{destination} is active already for {}, so there is nothing to do.\n",
+            self.prefix(),
+            counted(topic_count, "topic")
+        );
+
+        let verdict = &self.verdict;
+        if let Some(pair) = &verdict.pair
+            && verdict.stands_by()
+            && verdict.source.answers == Some(true)
+        {
+            let way_back = Verdict {
+                mirror: pair.clone(),
+                pair: Some(verdict.mirror.clone()),
+                destination: verdict.source.clone(),
+                ..Verdict::default()
+            };
+            text.push_str(&format!(
+                "To make {source} active instead, run: truemirror switch {}\n",
+                way_back.flags_for_all()
+            ));
+        }
+        text
+    }
+
+    /// The line with the address of the destination; empty if the process does not give it. Clients
+    /// can need another listener, so the line says whose address it is.
+    pub(super) fn address(&self) -> String {
+        let servers = &self.verdict.destination.bootstrap_servers;
+        if servers.is_empty() {
+            return String::new();
+        }
+        format!(
+            "The address of {}, as truemirror uses it: bootstrap.servers={}\n",
+            self.names().destination,
+            servers.join(",")
+        )
+    }
+
+    /// The last lines of a command whose topics are writable.
+    pub(super) fn start_clients(&self) -> String {
+        format!(
+            "Start the clients of these topics at {}. {RESTART}\n{}",
+            self.names().destination,
+            self.address()
+        )
+    }
+
+    /// The direction from eu to us of a pair.
+    #[cfg(test)]
+    pub(super) fn example() -> Self {
+        let mut clusters = Self::unnamed("eu-to-us");
+        clusters.verdict.pair = Some("us-to-eu".to_owned());
+        clusters.verdict.source.name = "eu".to_owned();
+        clusters.verdict.destination.name = "us".to_owned();
+        clusters
+    }
+}

@@ -1,0 +1,251 @@
+//! The part of a failover that changes nothing: shows its loss, holds it against the limits, and
+//! obtains the consent. Must not send the stop.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_wire::mirror_rpc::DescribedMirror;
+
+use super::arguments::StopFlags;
+use super::change::TopicCommand;
+use super::consent::Consent;
+use super::console::{eprint, print};
+use super::epochs;
+use super::findings::StopVerdict;
+use super::forecast::{self, Extent, Forecast, Losses, halted};
+use super::question::{Question, SourceContact};
+use super::server::OperateError;
+use super::topics::Resolved;
+
+/// The time limit of a forecast on which no decision depends. Clients wait meanwhile.
+const HURRIED_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The topics of a failover that may be sent.
+pub(super) struct Approved {
+    pub(super) resolved: Resolved,
+    pub(super) described: Option<DescribedMirror>,
+    /// The destination is active for all of them. The stop is still sent, because a pair records
+    /// it.
+    pub(super) is_needless: bool,
+}
+
+pub(super) struct Preview<'p> {
+    command: &'p TopicCommand<'p>,
+    flags: &'p StopFlags,
+    verdict: &'p StopVerdict,
+    /// The error is the reason for which the loss is unknown.
+    forecast: Result<Forecast, String>,
+}
+
+impl<'p> Preview<'p> {
+    pub(super) async fn request(
+        command: &'p TopicCommand<'p>,
+        flags: &'p StopFlags,
+        verdict: &'p StopVerdict,
+    ) -> Self {
+        let fetch = async |extent| {
+            let fetching =
+                forecast::fetch(command.server, command.mirror, &command.selection, extent);
+            Box::pin(fetching).await.map_err(|error| error.first_line())
+        };
+
+        let is_hurried = flags.yes && !command.dry_run && !flags.limits.has_limit();
+        let forecast = if is_hurried {
+            let extent = match verdict.contact {
+                SourceContact::Answers => Extent::Records,
+                _ => Extent::Ages,
+            };
+            let fetched = timeout(HURRIED_TIMEOUT, fetch(extent)).await;
+            fetched.unwrap_or_else(|_| Err("--yes does not wait for it".to_owned()))
+        } else {
+            fetch(Extent::Records).await
+        };
+        Self {
+            command,
+            flags,
+            verdict,
+            forecast,
+        }
+    }
+
+    /// Prints the forecast and the facts of the question for the `accepted` topics of a dry run.
+    pub(super) async fn show_dry_run(
+        &self,
+        accepted: &[Arc<str>],
+        resolved: &Resolved,
+    ) -> Result<(), OperateError> {
+        let TopicCommand {
+            server,
+            mirror,
+            selection,
+            clusters,
+            ..
+        } = self.command;
+        if self.flags.raise_epochs {
+            print(&Box::pin(epochs::forecast(server, mirror, selection)).await)?;
+        }
+        self.show_forecast()?;
+
+        let topics = self.moving_topics(accepted);
+        if topics.is_empty() {
+            print(&clusters.nothing_to_do(accepted.len() + resolved.left_out.len()))?;
+        } else {
+            print(&format!("\n{}", self.question(&topics, None)))?;
+        }
+        self.check_limits()
+    }
+
+    /// Fails if a limit or the operator is against the failover.
+    pub(super) async fn approve(&self, consent: Consent) -> Result<Approved, OperateError> {
+        let command = self.command;
+        if self.flags.limits.has_limit() {
+            self.show_forecast()?;
+            if let Err(above_limit) = self.check_limits() {
+                command.output.say(&self.warnings(None).concat())?;
+                return Err(above_limit);
+            }
+        }
+
+        let (resolved, described) = command.resolve().await?;
+        if self.flags.raise_epochs {
+            eprint(
+                &Box::pin(epochs::warnings(
+                    command.server,
+                    command.mirror,
+                    &command.selection,
+                ))
+                .await,
+            )?;
+        }
+
+        let mut topics = self.moving_topics(&resolved.topics);
+        if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
+            // Only the server knows the topics that the mirror has never recorded.
+            let outcome = command.send_dry_run(&resolved.topics).await?;
+            outcome.accepted_count(command.mirror)?;
+            let mut found: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
+            if found.is_empty() {
+                consent.ensure_possible()?;
+            }
+            found.retain(|name| !resolved.is_left_out(name));
+            topics = self.moving_topics(&found);
+        }
+
+        if !topics.is_empty() {
+            eprint(&self.question(&topics, described.as_ref()))?;
+            consent.obtain(&format!(
+                "fail over to {}",
+                command.clusters.names().destination
+            ))?;
+        }
+        Ok(Approved {
+            resolved,
+            described,
+            is_needless: topics.is_empty(),
+        })
+    }
+
+    fn losses(&self) -> Option<Losses<'_>> {
+        let forecast = self.forecast.as_ref().ok()?;
+        Some(forecast.losses(&self.command.selection, self.verdict))
+    }
+
+    /// The forecast waits longer for a slow source than the verdict does.
+    fn contact(&self) -> SourceContact {
+        if self.forecast.as_ref().is_ok_and(Forecast::is_listed) {
+            SourceContact::Answers
+        } else {
+            self.verdict.contact
+        }
+    }
+
+    /// The topics for which the destination is not active yet, sorted: those of `requested`, and
+    /// the newest topics of the source.
+    fn moving_topics(&self, requested: &[Arc<str>]) -> Vec<Arc<str>> {
+        let mut topics = BTreeSet::new();
+        if !self.verdict.is_settled {
+            topics.extend(requested.iter().cloned());
+        }
+        for stopped in self.forecast.iter().flat_map(Forecast::stopped_topics) {
+            topics.remove(stopped);
+        }
+        topics.extend(self.losses().iter().flat_map(Losses::topics).cloned());
+
+        // Right after a switch of its pair, the mirror still has the topics as stopped.
+        if topics.is_empty() && self.command.clusters.is_pair() {
+            topics.extend(self.verdict.topics.iter().map(|name| name.as_str().into()));
+        }
+        topics.into_iter().collect()
+    }
+
+    /// The lines about records that the failover leaves out although the source answers.
+    fn warnings(&self, described: Option<&DescribedMirror>) -> Vec<String> {
+        let source = self.command.clusters.names().source;
+        let lines = if let Some(losses) = self.losses() {
+            losses.left_out(source)
+        } else {
+            let mut topics: Vec<_> = described.iter().flat_map(|mirror| &mirror.topics).collect();
+            topics.retain(|topic| self.command.selection.contains(&topic.topic_name));
+            halted(&topics, None, source)
+        };
+        lines
+            .iter()
+            .map(|line| format!("WARNING: {line}\n"))
+            .collect()
+    }
+
+    fn question(&self, topics: &[Arc<str>], described: Option<&DescribedMirror>) -> String {
+        let unknown = Loss::unknown(Unknown::Unreported);
+        let counted = self.losses().map_or(unknown, |losses| losses.total());
+        // Without an answer of the source, an empty forecast proves nothing.
+        let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Answers;
+        let loss = if is_unproven || self.verdict.doubt.is_some() {
+            [counted, unknown].into_iter().sum()
+        } else {
+            counted
+        };
+
+        let warnings = self.warnings(described);
+        let question = Question {
+            clusters: self.command.clusters,
+            selected: &self.flags.change.topics,
+            topics,
+            contact: self.contact(),
+            loss,
+            warnings: self.verdict.losses.len() + warnings.len(),
+        };
+        warnings.concat() + &question.text()
+    }
+
+    fn show_forecast(&self) -> Result<(), OperateError> {
+        if let Err(reason) = &self.forecast {
+            // The exit code has the result if standard error is closed.
+            eprint(&format!("no forecast of a failover: {reason}\n")).ok();
+        }
+        let names = self.command.clusters.names();
+        let text = self
+            .losses()
+            .map(|losses| losses.text(names, self.contact()));
+        self.command.output.say(&text.unwrap_or_default())
+    }
+
+    /// A loss that nobody has counted exceeds every limit.
+    fn check_limits(&self) -> Result<(), OperateError> {
+        let limits = &self.flags.limits;
+        if !limits.has_limit() {
+            return Ok(());
+        }
+
+        let losses = self
+            .losses()
+            .ok_or_else(|| OperateError::AboveLimit("the loss is unknown".to_owned()))?;
+        losses.check_limits(limits)?;
+        match &self.verdict.doubt {
+            Some(doubt) => Err(OperateError::AboveLimit(doubt.clone())),
+            None => Ok(()),
+        }
+    }
+}

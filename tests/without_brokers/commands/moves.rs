@@ -1,0 +1,169 @@
+//! The words of `switch` and `failover` for a pair of eu and us.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_wire::mirror_rpc::DescribedMirrorTopic;
+use truemirror_wire::switch_record::SwitchResult;
+
+use super::operator::{Listeners, Scripted, mirror, partition, run, topic};
+
+/// The process at us. `eu` has the facts of that cluster, without its name.
+async fn site(
+    listeners: &mut Listeners,
+    mut eu: Value,
+    topics: Vec<DescribedMirrorTopic>,
+) -> (SocketAddr, Scripted) {
+    eu["name"] = "eu".into();
+    let us = json!({
+        "name": "us",
+        "answers": true,
+        "bootstrap_servers": ["us-1:9092", "us-2:9092"],
+        "active_topics": usize::from(eu["active_topics"] == 0),
+    });
+    let verdict = json!({
+        "mirror": "eu-to-us",
+        "pair": "us-to-eu",
+        "is_local": true,
+        "source": eu,
+        "destination": us,
+    });
+
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().report = Some(json!({ "mirrors": [verdict] }));
+    service.0.lock().unwrap().describe.mirrors = vec![mirror("eu-to-us", topics)];
+    (server, service)
+}
+
+fn many_topics(state: &str, reason: Option<&str>) -> Vec<DescribedMirrorTopic> {
+    let mut only = partition(0, state);
+    only.error_message = reason.map(Into::into);
+    (100..400)
+        .map(|number| topic(&format!("t{number}"), vec![only.clone()]))
+        .collect()
+}
+
+#[tokio::test]
+async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_silent() {
+    let mut listeners = Listeners::default();
+    for (eu, contact, offers_switch) in [
+        (json!({ "answers": true }), "eu ANSWERS", true),
+        (
+            json!({ "answers": false, "is_hindered": true }),
+            "eu IS ALIVE",
+            true,
+        ),
+        (json!({}), "It is unknown whether eu answers", true),
+        (json!({ "answers": false }), "eu does not answer", false),
+    ] {
+        let topics = many_topics("FAILED", Some("the logs differ"));
+        let (server, service) = site(&mut listeners, eu, topics).await;
+
+        let refused = run(server, "failover --to us").await;
+        assert_eq!(refused.code, 2, "{refused:?}");
+        let (facts, _) = refused.stderr.split_once("Nothing was changed").unwrap();
+        assert!(facts.lines().count() <= 7 && facts.len() < 900, "{facts}");
+        for words in [
+            contact,
+            "makes us active for 300 topics",
+            "an unknown number of records",
+            "the logs differ",
+        ] {
+            assert_eq!(facts.matches(words).count(), 1, "{words} in {facts}");
+        }
+        assert_eq!(
+            facts.ends_with(": truemirror switch --to us\n"),
+            offers_switch,
+            "{facts}"
+        );
+
+        let dry_run = run(server, "failover --to us --dry-run").await;
+        assert!(dry_run.stdout.ends_with(facts), "{dry_run:?}");
+        assert!(service.has_only_dry_runs());
+
+        let confirmed = run(server, "failover --mirror eu-to-us --all --yes").await;
+        assert!(confirmed.stderr.starts_with(facts), "{confirmed:?}");
+        assert!(
+            confirmed.stderr.contains("Start no client"),
+            "{confirmed:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_topics() {
+    let mut listeners = Listeners::default();
+    let (server, _) = site(&mut listeners, json!({}), many_topics("STOPPING", None)).await;
+
+    let outcome = run(server, "failover --to us --topics t1.* --yes --timeout 3s").await;
+
+    assert_eq!(outcome.code, 1, "{outcome:?}");
+    for words in [
+        "t104-0 and 95 more are STOPPING: waiting for the last records of eu\n",
+        "run: truemirror failover --to us --topics 't1.*' --yes --abandon-source\n",
+    ] {
+        assert_eq!(outcome.stderr.matches(words).count(), 1, "{outcome:?}");
+    }
+    assert!(!outcome.stdout.contains("Start the clients"), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
+    let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
+    orders.desired_state = PartitionState::Stopped.number();
+    let mut listeners = Listeners::default();
+    let eu = json!({ "answers": true, "active_topics": 0 });
+    let (server, service) = site(&mut listeners, eu, vec![orders]).await;
+    service.0.lock().unwrap().switch = SwitchResult {
+        id: 0,
+        stopped: vec!["orders".into()],
+        ..SwitchResult::default()
+    };
+
+    for line in ["switch --to us", "failover --to us"] {
+        let outcome = run(server, line).await;
+
+        assert_eq!(outcome.code, 0, "{outcome:?}");
+        assert_eq!(
+            outcome.stdout,
+            "us is active already for 1 topic, so there is nothing to do.\n\
+             To make eu active instead, run: truemirror switch --to eu\n\
+             The address of us, as truemirror uses it: bootstrap.servers=us-1:9092,us-2:9092\n"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_cause_for_which_the_switch_waits_is_no_warning() {
+    let mut listeners = Listeners::default();
+    let (server, service) = site(&mut listeners, json!({ "answers": true }), vec![]).await;
+    service.0.lock().unwrap().switch = SwitchResult {
+        id: 0,
+        topics: vec!["orders".into()],
+        ..SwitchResult::default()
+    };
+    let findings = json!([{
+        "severity": "wait",
+        "code": "not-copied",
+        "topics": ["orders"],
+        "text": "no copy yet",
+        "remedy": "wait",
+    }, {
+        "severity": "task",
+        "code": "sync-failed",
+        "topics": [],
+        "text": "group billing has members",
+        "remedy": "wait",
+        "is_retried_by_switch": true,
+    }]);
+    service.0.lock().unwrap().report.as_mut().unwrap()["mirrors"][0]["findings"] = findings;
+
+    let outcome = run(server, "switch --to us --dry-run").await;
+
+    assert_eq!((outcome.code, outcome.stderr.as_str()), (0, ""));
+    assert!(
+        outcome.stdout.contains("has to wait: no copy yet"),
+        "{outcome:?}"
+    );
+}
