@@ -18,6 +18,7 @@ use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
@@ -308,7 +309,7 @@ impl WriteFence {
         };
         self.check_source()?;
         topics.retain(|topic| !existing.contains(&read_only::rule(topic)));
-        if topics.is_empty() {
+        if topics.is_empty() || !self.knows_records_of_pair().await {
             return Ok(());
         }
 
@@ -330,6 +331,20 @@ impl WriteFence {
             }
         }
         self.forget(&removed).await
+    }
+
+    /// False while the other site of a pair can have taken a fence over in a record that is not
+    /// read yet, as after the start of this process. The next round asks again.
+    async fn knows_records_of_pair(&self) -> bool {
+        let context = &self.context;
+        let pairing = context.states.pairing(&context.mirror);
+        if pairing.is_none_or(|pairing| pairing.link() == Link::NeverRan) {
+            return true;
+        }
+
+        self.upstream
+            .read_to_end(&context.source, ROUND_PAUSE)
+            .await
     }
 
     fn denials(&self) -> Denials<'_> {
