@@ -85,7 +85,7 @@ impl<'c> ClusterFacts<'c> {
         let listing = match timeout(time_limit, cluster.refresh(topics)).await {
             Ok(Ok(listing)) => Ok(listing),
             Ok(Err(error)) => {
-                facts.is_hindered = error.is_login_failure();
+                facts.is_hindered = error.is_access_failure();
                 Err(chain(&error).to_string())
             }
             Err(_) => {

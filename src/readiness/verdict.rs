@@ -126,7 +126,7 @@ pub struct ClusterState {
     pub bootstrap_servers: Vec<String>,
     /// `None` if the cluster was not asked.
     pub answers: Option<bool>,
-    /// `answers` is false although a broker lives: a login or a quota is in the way.
+    /// `answers` is false although a broker lives: a login, TLS or a quota is in the way.
     pub is_hindered: bool,
     /// The number of the mirror's topics that clients use here.
     pub active_topics: usize,

@@ -269,7 +269,7 @@ mod tests {
                 }),
             };
             assert_eq!(chain(&error).to_string(), wanted);
-            assert_eq!(error.is_login_failure(), wanted == wrong_password);
+            assert_eq!(error.is_access_failure(), wanted.starts_with("eu answers"));
         }
     }
 }

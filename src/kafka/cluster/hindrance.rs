@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 
 use super::{Cluster, ClusterError, Lane};
-use crate::network::errors::is_login_failure;
+use crate::network::errors::is_access_failure;
 use crate::network::pool::Key;
 
 /// Why a cluster that lives has not answered a request in time.
@@ -24,10 +24,10 @@ pub enum Hindrance {
 }
 
 impl ClusterError {
-    /// True if a broker has answered, and only the login has failed.
+    /// True if a broker has answered, and only a login or a certificate is in the way.
     #[doc(hidden)]
-    pub fn is_login_failure(&self) -> bool {
-        matches!(self.kind(), Self::Connect { source, .. } if is_login_failure(source))
+    pub fn is_access_failure(&self) -> bool {
+        matches!(self.kind(), Self::Connect { source, .. } if is_access_failure(source))
     }
 }
 

@@ -38,7 +38,7 @@ use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::dial::Secured;
-use crate::network::errors::is_login_failure;
+use crate::network::errors::is_access_failure;
 use crate::network::pool::{Key, Pool, PoolLane, PoolOptions};
 pub use crate::network::pool::{Lane, cluster_id_of};
 use crate::network::sign_of_life::SignOfLife;
@@ -492,8 +492,8 @@ impl ClusterState {
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connection) => return Ok(connection),
-                // A failed login shows that the cluster lives, so no later error replaces it.
-                Err(_) if last_error.as_deref().is_some_and(is_login_failure) => {}
+                // Such a failure shows that the cluster lives, so no later error replaces it.
+                Err(_) if last_error.as_deref().is_some_and(is_access_failure) => {}
                 Err(error) => last_error = Some(Box::new(error)),
             }
         }

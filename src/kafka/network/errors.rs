@@ -330,6 +330,11 @@ pub fn is_certificate_failure(error: &ConnectError) -> bool {
     )
 }
 
+/// True if a broker lives, and only a login or a certificate is in the way.
+pub fn is_access_failure(error: &ConnectError) -> bool {
+    is_login_failure(error) || is_certificate_failure(error)
+}
+
 /// Why a login failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]

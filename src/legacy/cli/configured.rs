@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use truemirror_cli::drill::{DrillArgs, DrillError, DrillReport};
 use truemirror_cli::verify::{VerifyArgs, VerifyCommandError};
+use truemirror_kafka::cluster::ClusterError;
 use truemirror_setup::reverse::{ReverseArgs, ReverseError};
 use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
+use truemirror_verify::VerifyError;
 
 use crate::legacy::config::tables::Config;
 
@@ -47,5 +49,20 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
 /// # Errors
 /// See [`VerifyCommandError`].
 pub async fn verify(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyCommandError> {
-    truemirror_cli::verify::run(&config.clone().into(), args).await
+    let result = truemirror_cli::verify::run(&config.clone().into(), args).await;
+    result.map_err(|error| match error {
+        VerifyCommandError::Cluster(error) => without_label(error).into(),
+        VerifyCommandError::Verify(VerifyError::Cluster(error)) => {
+            VerifyError::Cluster(without_label(error)).into()
+        }
+        error => error,
+    })
+}
+
+/// Callers match on the released variants.
+fn without_label(error: ClusterError) -> ClusterError {
+    match error {
+        ClusterError::Labelled { error, .. } => *error,
+        error => error,
+    }
 }

@@ -19,7 +19,7 @@ use truemirror_kafka::cluster::cluster_id_of;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
 use truemirror_kafka::network::dial::Secured;
-use truemirror_kafka::network::errors::{is_certificate_failure, is_login_failure};
+use truemirror_kafka::network::errors::is_access_failure;
 use truemirror_wire::api::delete_records::DeleteRecordsRequest;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::api::groups::{
@@ -135,7 +135,7 @@ async fn check_connections(
             subject: Some(server.to_string().into()),
         };
         let remedy = Remedy {
-            is_in_finding: is_login_failure(error) || is_certificate_failure(error),
+            is_in_finding: is_access_failure(error),
             ..remedy(error).into()
         };
         // One reachable bootstrap server is enough.

@@ -136,7 +136,7 @@ async fn a_silent_kdc_is_named_and_its_cluster_counts_as_alive() {
     let (listing, ()) = tokio::join!(cluster.refresh(Topics::All), waits_and_hangs_up);
 
     let error = listing.unwrap_err();
-    assert!(error.is_login_failure(), "{error:?}");
+    assert!(error.is_access_failure(), "{error:?}");
     let hindrance = cluster.hindrance(asked_at).unwrap();
     for text in [chain(&error).to_string(), hindrance.to_string()] {
         let names_kdc = text.contains("no KDC responds") && text.contains(&kdc_address);
