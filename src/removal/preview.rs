@@ -51,7 +51,7 @@ impl Decision {
     fn of(verdict: Verdict, policy: OnDivergence) -> Result<Self, Unknown> {
         let preview = match verdict {
             Verdict::Same => {
-                Preview::Continues("the source has all records of the destination".to_owned())
+                Preview::Continues("the active cluster has all records of this copy".to_owned())
             }
             Verdict::BehindStop(message) => Preview::Continues(message),
             Verdict::Fails(message) => Preview::Fails(message),

@@ -13,8 +13,7 @@ use truemirror_config::NamePatterns;
 use truemirror_terminal::arguments::DEFAULT_CONFIG;
 use truemirror_terminal::selection::topic_list;
 
-use super::forecast::LimitArgs;
-use super::server::ServerArgs;
+use super::server::{ServerArgs, duration};
 use super::topics::TopicArgs;
 
 /// Arguments of `status`.
@@ -138,6 +137,25 @@ pub struct ResumeArgs {
 
 const STOP_TIMEOUT_HELP: &str =
     "Time limit for an answer, and for --wait [default: 35s for an answer, 4m for --wait]";
+
+/// Limits on the loss of a failover, for schedulers.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct LimitArgs {
+    /// Change nothing and exit with 3 if a failover now would lose more records, or if the number
+    /// is unknown; 0 also refuses open transactions. With --wait, so many records may stay behind
+    #[arg(long, value_name = "RECORDS")]
+    pub max_loss: Option<u64>,
+    /// Change nothing and exit with 3 if a failover now would lose records of a longer time, or if
+    /// the time is unknown
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub max_lag: Option<Duration>,
+}
+
+impl LimitArgs {
+    pub(super) const fn has_limit(&self) -> bool {
+        self.max_loss.is_some() || self.max_lag.is_some()
+    }
+}
 
 /// Arguments of `failover` and `stop`.
 #[derive(Debug, Args)]

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::{Observation, Observations};
@@ -21,33 +20,15 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::reason_text;
 
+use super::arguments::LimitArgs;
 use super::causes::{by_cause, in_state};
 use super::findings::StopVerdict;
 use super::members::{find_mirror, gather, merge};
 use super::question::SourceContact;
-use super::server::{OperateError, Server, ServerArgs, duration};
+use super::server::{OperateError, Server, ServerArgs};
 use super::show::{known_duration, state_of};
 
 const UNKNOWN: &str = "unknown";
-
-/// Limits on the loss of a failover, for schedulers.
-#[derive(Clone, Copy, Debug, Default, Args)]
-pub struct LimitArgs {
-    /// Change nothing and exit with 3 if a failover now would lose more records, or if the number
-    /// is unknown; 0 also refuses open transactions. With --wait, so many records may stay behind
-    #[arg(long, value_name = "RECORDS")]
-    pub max_loss: Option<u64>,
-    /// Change nothing and exit with 3 if a failover now would lose records of a longer time, or if
-    /// the time is unknown
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub max_lag: Option<Duration>,
-}
-
-impl LimitArgs {
-    pub(super) const fn has_limit(&self) -> bool {
-        self.max_loss.is_some() || self.max_lag.is_some()
-    }
-}
 
 /// The forecast loss of one topic in a failover.
 #[derive(Debug)]

@@ -46,14 +46,13 @@ use truemirror_wire::mirror_rpc::{
 };
 
 pub use self::arguments::{
-    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, ListArgs, MirrorArgs,
-    PauseArgs, RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, StopArgs, StopFlags,
-    SwitchArgs, SwitchFlags, topic_pattern,
+    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, LimitArgs, ListArgs,
+    MirrorArgs, PauseArgs, RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, StopArgs,
+    StopFlags, SwitchArgs, SwitchFlags, topic_pattern,
 };
 use self::change::{Change, TopicCommand};
 use self::console::print;
 pub use self::describe::describe;
-pub use self::forecast::LimitArgs;
 pub use self::invocation::Invocation;
 use self::members::gather;
 pub use self::server::{OperateError, ServerArgs, duration};

@@ -17,7 +17,7 @@ const NAMED_TOPICS: usize = 5;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum SourceContact {
     Answers,
-    /// A broker lives, but a login or a quota is in the way.
+    /// A broker lives, but a login, TLS or a quota is in the way.
     Hindered,
     Silent,
     #[default]
@@ -41,6 +41,8 @@ pub(super) struct Question<'q> {
     /// The topics that move, sorted.
     pub(super) topics: &'q [Arc<str>],
     pub(super) contact: SourceContact,
+    /// The command has `--abandon-source`, so it copies no further record.
+    pub(super) abandons_source: bool,
     /// The records that only the source has now.
     pub(super) loss: Loss,
     /// The number of warnings in front of the question, which can have left the screen.
@@ -84,7 +86,7 @@ impl Question<'_> {
                 format!("{source} ANSWERS, and its clients may still write there.")
             }
             SourceContact::Hindered => format!(
-                "{source} IS ALIVE, but refuses truemirror's login or throttles it. Its clients \
+                "{source} IS ALIVE, but a login, TLS or a quota hinders truemirror. Its clients \
                  may still write there."
             ),
             SourceContact::Silent => format!("{source} does not answer."),
@@ -100,7 +102,9 @@ impl Question<'_> {
             destination,
         } = self.clusters.names();
         let amount = self.loss.amount();
-        if self.contact == SourceContact::Answers {
+        if self.contact == SourceContact::Answers && self.abandons_source {
+            format!("With --abandon-source it loses {amount}, and all later writes at {source}.")
+        } else if self.contact == SourceContact::Answers {
             format!(
                 "{destination} lacks {amount} now. The failover copies the last records while \
                  {source} answers.\n\
@@ -121,7 +125,7 @@ impl Question<'_> {
         let advice = match self.contact {
             SourceContact::Answers => "To lose nothing, run instead".to_owned(),
             SourceContact::Hindered => {
-                "To lose nothing, repair the login or the quota, and run instead".to_owned()
+                "To lose nothing, remove that cause, and run instead".to_owned()
             }
             SourceContact::Unknown => format!("To lose nothing if {source} lives, run instead"),
             SourceContact::Silent => return None,

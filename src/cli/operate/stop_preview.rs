@@ -19,6 +19,7 @@ use super::forecast::{self, Extent, Forecast, Losses, halted};
 use super::question::{Question, SourceContact};
 use super::server::OperateError;
 use super::topics::Resolved;
+use super::writable::is_becoming_writable;
 
 /// The time limit of a forecast on which no decision depends. Clients wait meanwhile.
 const HURRIED_TIMEOUT: Duration = Duration::from_secs(1);
@@ -134,7 +135,14 @@ impl<'p> Preview<'p> {
             topics = self.moving_topics(&found);
         }
 
-        if !topics.is_empty() {
+        let mut described_topics = described.iter().flat_map(|mirror| &mirror.topics);
+        let is_running = described_topics.any(|topic| {
+            command.selection.contains(&topic.topic_name) && is_becoming_writable(topic)
+        });
+
+        if topics.is_empty() && is_running {
+            self.approve_repetition(consent)?;
+        } else if !topics.is_empty() {
             eprint(&self.question(&topics, described.as_ref()))?;
             consent.obtain(&format!(
                 "fail over to {}",
@@ -144,8 +152,22 @@ impl<'p> Preview<'p> {
         Ok(Approved {
             resolved,
             described,
-            is_needless: topics.is_empty(),
+            is_needless: topics.is_empty() && !is_running,
         })
+    }
+
+    /// Following an earlier failover needs no consent. Ending its wait does: that loses records.
+    fn approve_repetition(&self, consent: Consent) -> Result<(), OperateError> {
+        let names = self.command.clusters.names();
+        eprint(&format!(
+            "An earlier failover or switch to {} has not ended.\n",
+            names.destination
+        ))?;
+
+        if self.flags.abandon_source {
+            consent.obtain(&format!("give up the last records of {}", names.source))?;
+        }
+        Ok(())
     }
 
     fn losses(&self) -> Option<Losses<'_>> {
@@ -214,6 +236,7 @@ impl<'p> Preview<'p> {
             selected: &self.flags.change.topics,
             topics,
             contact: self.contact(),
+            abandons_source: self.flags.abandon_source,
             loss,
             warnings: self.verdict.losses.len() + warnings.len(),
         };

@@ -11,7 +11,9 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::Depth;
 use truemirror_terminal::output::counted;
-use truemirror_wire::mirror_rpc::DescribedMirror;
+use truemirror_wire::mirror_rpc::{
+    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+};
 
 use super::causes::{by_cause, in_state};
 use super::clusters::Clusters;
@@ -59,7 +61,7 @@ impl Delay {
         let awaits_source = states.any(|state| state == PartitionState::Stopping);
 
         let mut causes = Vec::new();
-        for cause in by_cause(&topics, |one| state_of(one) != PartitionState::Stopped) {
+        for cause in by_cause(&topics, is_unstopped) {
             causes.push(match cause.reason {
                 Some(reason) => format!("{}: {reason}", cause.subject()),
                 None if cause.state == PartitionState::Stopping.name() => format!(
@@ -73,7 +75,7 @@ impl Delay {
         // The configs come back after the partitions have stopped.
         let held: Vec<_> = topics
             .iter()
-            .filter(|topic| !topic.held_configs.is_empty() || topic.write_denied)
+            .filter(|topic| is_held(topic))
             .map(|topic| &topic.topic_name)
             .collect();
         if causes.is_empty() && !held.is_empty() {
@@ -96,6 +98,20 @@ impl Delay {
         }
         text
     }
+}
+
+/// True if an earlier command has stopped the topic, and it is not writable yet.
+pub(super) fn is_becoming_writable(topic: &DescribedMirrorTopic) -> bool {
+    topic.desired_state == PartitionState::Stopped.number()
+        && (topic.partitions.iter().any(is_unstopped) || is_held(topic))
+}
+
+fn is_unstopped(partition: &DescribedMirrorPartition) -> bool {
+    state_of(partition) != PartitionState::Stopped
+}
+
+const fn is_held(topic: &DescribedMirrorTopic) -> bool {
+    !topic.held_configs.is_empty() || topic.write_denied
 }
 
 pub(super) struct WritableWait<'w> {

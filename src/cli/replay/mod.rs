@@ -86,8 +86,11 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     }
 
     let mut jobs = find_jobs(config, args).await?;
+    let mut confirmed_warnings = Vec::new();
     if needs_consent && jobs.iter().any(|job| job.replay.is_ok()) {
-        let preview = report::text(&run_jobs(&jobs, Mode::Preview).await);
+        let rows = run_jobs(&jobs, Mode::Preview).await;
+        confirmed_warnings = report::warnings(&rows);
+        let preview = report::text(&rows, &[]);
         write_prompt(&format!("{preview}\nType yes to send the records: "))?;
         if !reads_yes() {
             return Err(ReplayCommandError::Declined);
@@ -113,7 +116,7 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     let text = if args.json {
         report::json(&rows)
     } else {
-        report::text(&rows)
+        report::text(&rows, &confirmed_warnings)
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(ReplayCommandError::Output)?;

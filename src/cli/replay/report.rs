@@ -155,7 +155,7 @@ fn records(count: u64) -> String {
     format!("{count} record{}", if count == 1 { "" } else { "s" })
 }
 
-fn warnings(rows: &[Row]) -> Vec<String> {
+pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
     let mut warnings: Vec<String> = rows.iter().flat_map(Row::warnings).collect();
     if rows.iter().any(|row| row.outcome.sent > 0) {
         warnings.extend(WARNINGS.map(str::to_owned));
@@ -176,7 +176,8 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
     }
 }
 
-pub(super) fn text(rows: &[Row]) -> String {
+/// Leaves out the `confirmed` warnings, which the question has shown.
+pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
     if rows.is_empty() {
         return "There is no rescue topic, so there is nothing to do.\n".to_owned();
     }
@@ -190,7 +191,8 @@ pub(super) fn text(rows: &[Row]) -> String {
         }
     }
 
-    let warnings = warnings(rows);
+    let mut warnings = warnings(rows);
+    warnings.retain(|warning| !confirmed.contains(warning));
     if !warnings.is_empty() {
         writeln!(text, "\nWARNING: {}", warnings.join("\nWARNING: ")).ok();
     }

@@ -63,8 +63,9 @@ async fn a_command_has_one_line_with_its_typed_name_however_often_it_retries() {
         ("pause", "pause"),
     ] {
         run(&mut daemon, line).await;
+        let target = "truemirror::server::dispatch";
         let head = format!(
-            "truemirror::server::dispatch: operator call answered command=\"{name}\" site=\"us\" \
+            "{target}: operator call answered command=\"{name}\" site=\"us\" \
              user=\"anybody\" peer=127.0.0.1:"
         );
         daemon

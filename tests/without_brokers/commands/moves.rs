@@ -109,6 +109,41 @@ async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_t
 }
 
 #[tokio::test]
+async fn a_repeated_failover_is_not_done_before_the_first_and_asks_before_it_abandons_eu() {
+    let mut orders = topic("orders", vec![partition(0, "STOPPING")]);
+    orders.desired_state = PartitionState::Stopped.number();
+    let mut listeners = Listeners::default();
+    let eu = json!({ "answers": true, "active_topics": 0 });
+    let (server, service) = site(&mut listeners, eu, vec![orders]).await;
+
+    let abandoning = run(server, "failover --to us --abandon-source").await;
+    assert_eq!(abandoning.code, 2, "{abandoning:?}");
+    assert!(service.has_only_dry_runs());
+
+    let following = run(server, "failover --to us --timeout 3s").await;
+    assert_eq!(following.code, 1, "{following:?}");
+    assert!(
+        following.stderr.contains("to us has not ended"),
+        "{following:?}"
+    );
+    assert!(!following.stdout.contains("is active"), "{following:?}");
+}
+
+#[tokio::test]
+async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
+    let mut listeners = Listeners::default();
+    let topics = many_topics("MIRRORING", None);
+    let (server, _) = site(&mut listeners, json!({ "answers": true }), topics).await;
+
+    let facts = run(server, "failover --to us --abandon-source")
+        .await
+        .stderr;
+
+    assert!(facts.contains("With --abandon-source it loses"), "{facts}");
+    assert!(!facts.contains("copies the last records"), "{facts}");
+}
+
+#[tokio::test]
 async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
     let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
     orders.desired_state = PartitionState::Stopped.number();
