@@ -800,7 +800,9 @@ impl KafkaCluster {
         for (name, class) in scripts {
             let words = self.installation.tool_args(class, &[]);
             let words: Vec<String> = words.iter().map(|word| format!("'{word}'")).collect();
-            let text = format!("#!/bin/sh\nexec java {} \"$@\"\n", words.join(" "));
+            let words = words.join(" ");
+            // Kafka's own scripts have this level too.
+            let text = format!("#!/bin/sh\nexec java -Droot.level=WARN {words} \"$@\"\n");
             let path = directory.join(name);
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();

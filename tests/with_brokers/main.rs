@@ -24,6 +24,7 @@ mod failback;
 mod failover;
 mod groups;
 mod harness;
+mod manual;
 mod monitoring;
 mod packaging;
 mod processes;

@@ -7,7 +7,6 @@ mod forgotten_producers;
 mod interrupted_stop;
 mod late_changes;
 pub(crate) mod long;
-pub(crate) mod runbook;
 mod silent_source;
 mod stop_results;
 mod switch;

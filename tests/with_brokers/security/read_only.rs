@@ -12,7 +12,7 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue, TopicValue};
 use truemirror_domain::types::TopicId;
 
-use crate::failover::runbook::Runbook;
+use crate::manual::page::Page;
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, Rule, TOPIC, TRANSACTIONAL_ID, WRITE, all,
     create, delete, guarded_pair, read, rule, wait_rules,
@@ -240,7 +240,7 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(1), "{printed}");
     for words in [
-        "Alter on the destination cluster is missing",
+        "Alter on the cluster is missing at the destination",
         "--operation Alter --cluster",
         "is not a super user on broker 1 (it lacks the cluster operations",
         "super.users",
@@ -389,10 +389,10 @@ async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
 
     create(destination, &[deny(topic)]).await;
     wait_rules(destination, &[&others[..], &[deny(topic)]].concat()).await;
-    let script = Runbook::of_docs()
-        .commands("Producers cannot write")
-        .join("\n");
-    let script = script.replace("$DESTINATION", &destination.direct_bootstrap());
+    let mut page = Page::read("docs/runbook/no-truemirror.md");
+    page.step("--delete-config");
+    page.step("--add-config");
+    let script = page.script_for(&destination.direct_bootstrap());
     paste(&script, destination, &[]).await;
     wait_rules(destination, &others).await;
 }

@@ -2,7 +2,7 @@
 //! `mirror`, who is no super user.
 
 use crate::failback::pairs::wait_status;
-use crate::failover::runbook::Runbook;
+use crate::manual::page::Page;
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
 };
@@ -83,19 +83,8 @@ async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
     let mut daemon = fenced_copy(active, standby, &topic).await;
     end(&mut daemon).await;
 
-    // The commands that only show something are left out, because each starts a JVM.
-    let runbook = Runbook::of_docs();
-    let configs = runbook
-        .commands("Release the copies without truemirror")
-        .iter();
-    let mut lines: Vec<_> = configs
-        .filter(|line| line.contains("--delete-config"))
-        .cloned()
-        .collect();
-    lines.extend_from_slice(&runbook.commands("Producers cannot write")[1..]);
-    let script = lines
-        .join("\n")
-        .replace("$DESTINATION", &standby.direct_bootstrap());
+    let page = Page::read("docs/runbook/no-truemirror.md");
+    let script = page.script_for(&standby.direct_bootstrap());
     paste(&script.replace("orders", &topic), standby, &[]).await;
     stranger(standby)
         .await

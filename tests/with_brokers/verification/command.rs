@@ -602,20 +602,8 @@ async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
     let destination = pair.1.bootstrap();
     let gone = "127.0.0.1:1";
     for (from, to, args, code, words) in [
-        (
-            gone,
-            &*destination,
-            &[][..],
-            1,
-            "cannot reach the source: ",
-        ),
-        (
-            &*source,
-            gone,
-            &[],
-            1,
-            "cannot reach the destination: ",
-        ),
+        (gone, &*destination, &[][..], 1, "cannot reach the source: "),
+        (&*source, gone, &[], 1, "cannot reach the destination: "),
         (
             &source,
             &destination,

@@ -67,12 +67,8 @@ impl Site {
 
     /// Runs a line of the runbook for this mirror, with more arguments.
     async fn run(&mut self, line: &str, more: &[&str]) -> Output {
-        assert!(
-            super::runbook::pages()
-                .replace("truemirror failover", "truemirror stop")
-                .contains(line),
-            "{line}"
-        );
+        let page = include_str!("../../../../docs/runbook/way-back.md");
+        assert!(page.contains(line.trim_end_matches(" --yes")), "{line}");
         let line = line.replace("eu-to-us", self.mirror);
         let words: Vec<&str> = line
             .split(' ')
@@ -95,12 +91,12 @@ impl Site {
 
     /// True if the forecast says that a stop loses nothing.
     async fn loses_nothing(&mut self) -> bool {
-        let line = "truemirror stop --mirror eu-to-us --all --dry-run";
+        let line = "truemirror failover --mirror eu-to-us --all --dry-run";
         self.run(line, &["--max-loss", "0"]).await.status.success()
     }
 
     async fn stop(&mut self) {
-        self.until("truemirror stop --mirror eu-to-us --all --yes", &[])
+        self.until("truemirror failover --mirror eu-to-us --all --yes", &[])
             .await;
         self.until(DESCRIBE, &["3 STOPPED"]).await;
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::failover::runbook::Runbook;
+use crate::manual::page::Page;
 use crate::security::acls::{all, create, delete, read};
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, program};
@@ -16,7 +16,7 @@ use crate::support::namespace::in_own_network;
 use crate::support::operate::text;
 use crate::support::poll_until;
 use crate::support::producer::records;
-use crate::support::security::{PASSWORD, secret_file, with_sasl};
+use crate::support::security::{PASSWORD, with_sasl};
 use crate::support::steps::{arrives, end_of, grow, produce};
 
 const NAMES: [&str; 2] = ["eu", "us"];
@@ -98,44 +98,40 @@ async fn set_up(directory: &Path, clusters: &[KafkaCluster; 2]) -> Vec<Daemon> {
         directory,
         &[("kafka-acls.sh", "org.apache.kafka.tools.AclCommand")],
     );
-    let admin = format!(
-        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={MODULE} username=admin password={PASSWORD};"
-    );
     for name in NAMES {
-        std::fs::write(directory.join(format!("{name}-admin.properties")), &admin).unwrap();
+        for (user, suffix) in [("admin", "-admin"), ("mirror", "")] {
+            let login = format!(
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+                 sasl.jaas.config={MODULE} username={user} password={PASSWORD};"
+            );
+            std::fs::write(directory.join(format!("{name}{suffix}.properties")), login).unwrap();
+        }
     }
-    let password = secret_file(directory, PASSWORD);
-    let login = format!(
-        "--topics 'new-.*' --{{source,destination}}-security={{sasl_mechanism=PLAIN,username=mirror,password_file={password:?}}}"
-    );
-    let mut daemons = Vec::new();
-    for line in Runbook::of_docs().commands("Set up a pair") {
-        let line = line
-            .replace("kafka-eu:9092", &clusters[0].bootstrap())
-            .replace(
-                "kafka-us:9092",
-                &format!("{} {login}", clusters[1].bootstrap()),
-            );
-        if let Some((_, site)) = line.split_once(" --site ") {
-            let file = std::fs::read_to_string(directory.join("truemirror.toml")).unwrap();
-            // A second process on the same host needs its own ports and name.
-            let own = "listener.bind = '127.0.0.1:0'\nhttp.bind = '127.0.0.1:0'\ngroup.member_id = 'second'\n";
-            let second = own.to_owned() + &file.replace(":9496", ":0").replace(":9497", ":0");
-            daemons.extend(
-                [file, second].map(|file| Daemon::start_with(&file, &[("TRUEMIRROR_SITE", site)])),
-            );
-            continue;
-        }
-        if !daemons.is_empty() {
-            until_ready(
-                directory,
-                if line.contains("--to eu") { "us" } else { "eu" },
-                1,
-            )
-            .await;
-        }
+
+    let mut page = Page::read("docs/guide/pair.md");
+    for words in ["init", "--grants", "check"] {
+        let command = page.step(words).command;
+        let line = command
+            .replace("kafka-eu:9093", &clusters[0].bootstrap())
+            .replace("kafka-us:9093", &clusters[1].bootstrap())
+            .replace("properties_file=", "properties_file=$PWD/")
+            .replace("canary", "'new-.*'");
         run(directory, &line).await;
     }
+
+    let file = std::fs::read_to_string(directory.join("truemirror.toml")).unwrap();
+    // A second process on the same host needs its own ports and name.
+    let own =
+        "listener.bind = '127.0.0.1:0'\nhttp.bind = '127.0.0.1:0'\ngroup.member_id = 'second'\n";
+    let ports = regex::Regex::new(r":949\d\b").unwrap();
+    let second = own.to_owned() + &ports.replace_all(&file, ":0");
+    let mut daemons = Vec::new();
+    for site in NAMES {
+        let start = |file: &String| Daemon::start_with(file, &[("TRUEMIRROR_SITE", site)]);
+        daemons.extend([&file, &second].map(start));
+    }
+
+    until_ready(directory, "eu", 1).await;
     run(directory, "truemirror drill").await;
     daemons
 }

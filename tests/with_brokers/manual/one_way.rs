@@ -1,0 +1,164 @@
+//! The page for one-way mirrors and for a pair of two files.
+
+use super::page::Page;
+use super::terminal::{CONFIG, HAS_TASKS, Running, Terminal};
+use crate::failback::rescue::{only_at, rescue_topics, restored};
+use crate::support::daemon::config;
+use crate::support::kafka::unique;
+use crate::support::pairs::{Turn, proxied_pair};
+use crate::support::process::free_port;
+use crate::support::producer::records;
+use crate::support::segments::batches;
+use crate::support::steps::{arrives, produce, wait_config};
+
+const PAGE: &str = "docs/runbook/way-back.md";
+const WAY_BACK: &str = "us-to-eu.toml";
+const RETENTION: &str = "604800000";
+
+/// The mirror `eu-to-us`, which has copied 100 records.
+struct FirstDirection {
+    _process: Running,
+    terminal: Terminal,
+    topic: String,
+}
+
+impl FirstDirection {
+    /// `keys` are further lines of its table.
+    async fn start(turn: &Turn, keys: &str) -> Self {
+        let (eu, us) = (turn.source, turn.destination);
+        let topic = unique("orders");
+        eu.create_topic(&topic, 1, 1, &[("retention.ms", RETENTION)])
+            .await;
+        produce(eu, &topic, 0, &records(1, 100)).await;
+
+        let mut terminal = Terminal::new(eu);
+        terminal.alias("orders", &topic);
+        let file = config(
+            &eu.direct_bootstrap(),
+            &us.direct_bootstrap(),
+            &[&topic],
+            "",
+        )
+        .replace("\"test\"", &format!("\"eu-to-us\"\n{keys}"));
+        std::fs::write(terminal.path(CONFIG), with_free_listener(file)).unwrap();
+
+        let process = terminal.start("truemirror run", "us.log");
+        arrives(eu, us, &[&topic]).await;
+        terminal
+            .wait_for("truemirror switch --mirror eu-to-us --all --dry-run")
+            .await;
+        Self {
+            _process: process,
+            terminal,
+            topic,
+        }
+    }
+}
+
+/// Commands find the listener by the file, so the file must have its port.
+fn with_free_listener(mut file: String) -> String {
+    let bind = regex::Regex::new(r#"\[listener\][^\[]*?bind = "127.0.0.1:(\d+)"#).unwrap();
+    let port = bind.captures(&file).unwrap().get(1).unwrap().range();
+    file.replace_range(port, &free_port().to_string());
+    file
+}
+
+/// Fails over, and goes back with records that only eu has. `policy` edits the file of the way
+/// back. Returns the plan of that file.
+async fn fail_over_and_go_back(turn: &Turn, policy: impl FnOnce(String) -> String) -> String {
+    let (eu, us) = (turn.source, turn.destination);
+    let FirstDirection {
+        terminal, topic, ..
+    } = &FirstDirection::start(turn, "").await;
+    let mut page = Page::read(PAGE);
+
+    let switch = page.step("switch");
+    terminal.confirm(&page.step("failover")).await;
+    wait_config(us, topic, "retention.ms", RETENTION).await;
+    produce(eu, topic, 0, &records(2, 5)).await;
+    produce(us, topic, 0, &records(3, 10)).await;
+    let only_at_eu = Vec::from_iter(only_at(eu, us, topic).await);
+
+    terminal.run(&page.step("reverse")).await;
+    terminal.edit(WAY_BACK, |file| policy(with_free_listener(file)));
+    terminal.run(&page.step("check")).await;
+    let plan = terminal
+        .enter("truemirror plan --config us-to-eu.toml")
+        .await;
+
+    let _way_back = terminal.start(&page.step("run").command, "eu.log");
+    terminal
+        .repeat(&page.step("status"), HAS_TASKS, "orders.diverged.")
+        .await;
+    arrives(us, eu, &[topic]).await;
+    let rescued = rescue_topics(eu, topic).await;
+    assert_eq!(restored(eu, &rescued[0]).await, only_at_eu);
+
+    terminal.confirm(&page.step("switch")).await;
+    let kept = batches(us, topic, 0).await;
+    terminal.run(&page.step("start")).await;
+    terminal.run(&page.step("delete")).await;
+    page.finish();
+
+    produce(eu, topic, 0, &records(4, 10)).await;
+    arrives(eu, us, &[topic]).await;
+    assert!(batches(us, topic, 0).await.starts_with(&kept));
+
+    terminal
+        .wait_for("truemirror switch --mirror eu-to-us --all --dry-run")
+        .await;
+    terminal.confirm(&switch).await;
+    plan
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_rescues_records_and_the_first_direction_continues() {
+    Box::pin(fail_over_and_go_back(&proxied_pair().await, |file| file)).await;
+}
+
+mod long {
+    use super::*;
+    use crate::support::pairs::plain_pair;
+    use crate::support::steps::end_of;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_way_back_truncates_with_the_table_of_the_reference() {
+        let turn = plain_pair().await;
+        let reference = include_str!("../../../docs/reference/divergence.md");
+        let (_, example) = reference.split_once("```toml\n").unwrap();
+        let (takeover, _) = example.split_once("[mirror.policy]").unwrap();
+        let takeover = takeover
+            .replace("controller.eu.example.org:9093", &turn.source.controller())
+            .replace("10.0.0.5:9095", &format!("127.0.0.1:{}", free_port()));
+
+        let truncating = |file: String| file.replace("\"recreate\"", "\"truncate\"") + &takeover;
+        let plan = Box::pin(fail_over_and_go_back(&turn, truncating)).await;
+        assert!(plan.contains("removes 5 records from offset 100"), "{plan}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_pair_of_two_files_goes_there_and_back() {
+        let turn = proxied_pair().await;
+        let (eu, us) = (turn.source, turn.destination);
+        let FirstDirection {
+            terminal, topic, ..
+        } = &FirstDirection::start(&turn, "pair = \"us-to-eu\"").await;
+        let mut page = Page::read(PAGE);
+        let switch_to_us = page.step("switch");
+        page.step("failover");
+
+        terminal.run(&page.step("reverse")).await;
+        terminal.edit(WAY_BACK, with_free_listener);
+        terminal.run(&page.step("check")).await;
+        let _way_back = terminal.start(&page.step("run").command, "eu.log");
+
+        terminal.confirm(&switch_to_us).await;
+        produce(us, topic, 0, &records(2, 10)).await;
+        terminal.wait_for(&page.step("status").command).await;
+        terminal.confirm(&page.step("switch")).await;
+
+        produce(eu, topic, 0, &records(3, 10)).await;
+        arrives(eu, us, &[topic]).await;
+        assert_eq!(end_of(us, topic).await, 120);
+    }
+}

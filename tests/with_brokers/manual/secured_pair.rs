@@ -1,0 +1,137 @@
+//! The clusters eu and us of the manual, with logins and ACLs, and the faults that hit them.
+//! truemirror has no right until a page grants it.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+
+use super::terminal::{CONFIG, Running, Terminal};
+use crate::security::acls::{ALLOW, LITERAL, TOPIC, WRITE, create, rule};
+use crate::support::kafka::{ClusterOptions, KafkaCluster};
+use crate::support::process::free_port;
+use crate::support::producer::records;
+use crate::support::proxy::Mode;
+use crate::support::security::{PASSWORD, add_scram_user, with_sasl};
+use crate::support::steps::produce;
+
+pub(super) const ORDERS: &str = "orders";
+pub(super) const CANARY: &str = "canary";
+
+pub(super) struct Site {
+    name: &'static str,
+    process: Option<Running>,
+    pub(super) kafka: KafkaCluster,
+}
+
+pub(super) struct SecuredPair {
+    pub(super) eu: Site,
+    pub(super) us: Site,
+    pub(super) terminal: Terminal,
+}
+
+impl SecuredPair {
+    /// eu has both topics, which the user `app` may write.
+    pub(super) async fn start() -> Self {
+        let (eu, us) = tokio::join!(Site::start("eu"), Site::start("us"));
+
+        let mut terminal = Terminal::new(&eu.kafka);
+        for site in [&eu, &us] {
+            let example = format!("kafka-{}:9093", site.name);
+            terminal.alias(&example, &site.kafka.bootstrap());
+            let admin_file = format!("admin-{}.properties", site.kafka.bootstrap());
+            let example = format!("admin-kafka-{}-9093.properties", site.name);
+            terminal.alias(&example, &admin_file.replace(':', "-"));
+            site.create_users(&terminal).await;
+        }
+
+        for topic in [ORDERS, CANARY] {
+            eu.kafka.create_topic(topic, 1, 1, &[]).await;
+            let may_write = rule((TOPIC, topic, LITERAL), "app", "*", WRITE, ALLOW);
+            create(&eu.kafka, &[may_write]).await;
+        }
+        Self { eu, us, terminal }
+    }
+
+    /// Replaces the ports in the file of `init`, which another program of this host may have.
+    pub(super) fn use_free_ports(&mut self) {
+        let mut keys = BTreeMap::<_, String>::new();
+        for (site, table, port) in [
+            ("us", "listener", 9494),
+            ("us", "http", 9495),
+            ("eu", "listener", 9496),
+            ("eu", "http", 9497),
+        ] {
+            let address = format!("127.0.0.1:{}", free_port());
+            self.terminal.alias(&format!("127.0.0.1:{port}"), &address);
+            let heading = format!("[site.{site}]");
+            *keys.entry(heading).or_default() += &format!("{table}.bind = {address:?}\n");
+        }
+
+        self.terminal.edit(CONFIG, |text| {
+            let mut changed = String::new();
+            for line in text.lines().filter(|line| !line.contains(".bind =")) {
+                changed.extend([line, "\n"]);
+                changed.extend(keys.remove(line));
+            }
+            assert!(keys.is_empty(), "{text}");
+            changed
+        });
+    }
+}
+
+impl Site {
+    async fn start(name: &'static str) -> Self {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let options = with_sasl(ClusterOptions {
+            client_protocol: "SASL_PLAINTEXT".into(),
+            ..ClusterOptions::new(&format!("manual-{name}")).proxied()
+        })
+        .with("authorizer.class.name", authorizer)
+        .with("super.users", "User:ANONYMOUS;User:admin");
+
+        Self {
+            name,
+            process: None,
+            kafka: KafkaCluster::start(options).await,
+        }
+    }
+
+    async fn create_users(&self, terminal: &Terminal) {
+        for (user, suffix) in [("truemirror", ""), ("admin", "-admin"), ("app", "-app")] {
+            add_scram_user(&self.kafka, user, PASSWORD).await;
+
+            let properties = format!(
+                "security.protocol=SASL_PLAINTEXT\n\
+                 sasl.mechanism=SCRAM-SHA-512\n\
+                 sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
+                 required username=\"{user}\" password=\"{PASSWORD}\";\n"
+            );
+            let file = terminal.path(&format!("{}{suffix}.properties", self.name));
+            std::fs::write(&file, properties).unwrap();
+            std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
+        }
+    }
+
+    pub(super) fn start_truemirror(&mut self, terminal: &Terminal, command: &str) {
+        self.process = Some(terminal.start(command, &format!("{}.log", self.name)));
+    }
+
+    pub(super) fn kill_truemirror(&mut self) {
+        self.process = None;
+    }
+
+    /// From now on only the test reaches the cluster. So it can write records that nobody copies.
+    pub(super) fn go_down(&mut self) {
+        self.kill_truemirror();
+        self.kafka.proxy().set_mode_of_all(Mode::Refuse);
+    }
+
+    /// Does not start truemirror.
+    pub(super) fn come_back(&self) {
+        self.kafka.proxy().set_mode_of_all(Mode::Pass);
+    }
+
+    /// The count is also the seed, so calls with different counts write different records.
+    pub(super) async fn write_orders(&self, count: usize) {
+        produce(&self.kafka, ORDERS, 0, &records(count as u64, count)).await;
+    }
+}
