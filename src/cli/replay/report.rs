@@ -63,6 +63,14 @@ impl Row {
     fn warnings(&self) -> Vec<String> {
         let Self { topic, outcome, .. } = self;
         let mut warnings = Vec::new();
+        if outcome.superseded > 0 {
+            warnings.push(format!(
+                "{topic} is compacted, and each key keeps the value that the active cluster has \
+                 got meanwhile. If both clusters took writes, the value that is left out can be the \
+                 newer one. Only {} has it, so read that topic before you delete it.",
+                self.rescue.topic
+            ));
+        }
         if outcome.sent == 0 {
             return warnings;
         }
@@ -109,7 +117,7 @@ impl Row {
         }
 
         let kept_keys = format!(
-            "newer records have their keys (keys: {})",
+            "{active} has its own values for their keys (keys: {})",
             outcome.kept_keys
         );
         for (count, cause) in [

@@ -42,13 +42,14 @@ impl Summary {
 
 fn extent(rows: &[Row]) -> Option<String> {
     let sent: u64 = rows.iter().map(|row| row.outcome.sent).sum();
+    let superseded: u64 = rows.iter().map(|row| row.outcome.superseded).sum();
     let raced: usize = rows.iter().map(|row| row.outcome.raced_keys.len()).sum();
     let targets: BTreeSet<_> = rows
         .iter()
-        .filter(|row| row.outcome.sent > 0)
+        .filter(|row| row.outcome.sent > 0 || row.outcome.superseded > 0)
         .filter_map(|row| Some(format!("{} at {}", row.topic, row.active.as_ref()?)))
         .collect();
 
     let targets = abridged(&Vec::from_iter(targets), NAMED_TOPICS);
-    (sent > 0 || raced > 0).then(|| format!("records: {sent}; raced keys: {raced}; to {targets}"))
+    (sent > 0 || superseded > 0 || raced > 0).then(|| format!("records: {sent}; left out for their keys: {superseded}; raced keys: {raced}; to {targets}"))
 }

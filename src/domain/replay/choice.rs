@@ -34,7 +34,9 @@ pub enum LeftOut {
 impl fmt::Display for LeftOut {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Replayed => formatter.write_str("an earlier call has replayed all its records"),
+            Self::Replayed => {
+                formatter.write_str("an earlier call has sent or left out each of its records")
+            }
             Self::Acknowledged => formatter.write_str(
                 "an operator has acknowledged it, and may have sent its records by hand",
             ),
