@@ -204,6 +204,9 @@ impl TopicFacts<'_> {
             (!is_copied).then(|| Problem {
                 detail: match state {
                     PartitionState::Unknown => format!("{}-{index} has not begun", self.name),
+                    PartitionState::LogTruncation => {
+                        format!("{}-{index} is being compared or filled", self.name)
+                    }
                     _ => format!("{}-{index} is {state}", self.name),
                 },
                 ..UnreadyCause::NotCopied.into()

@@ -42,7 +42,7 @@ pub(crate) struct ClusterFacts<'c> {
     pub(crate) time_limit: Duration,
     /// Whether the cluster has answered; `None` if it was not asked.
     pub(crate) answer: Option<Result<(), String>>,
-    /// The cluster has not answered, but a broker lives: a login or a quota is in the way.
+    /// The cluster has not answered, but a broker lives: a login, TLS or a quota is in the way.
     pub(crate) is_hindered: bool,
     /// All topics; `None` if they are unknown.
     pub(crate) listing: Option<Arc<Metadata>>,

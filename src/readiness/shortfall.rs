@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::failover::loss::Loss;
+use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::NoteKind;
@@ -45,10 +45,15 @@ impl MirrorView<'_> {
 
         let loss: Loss = results.values().map(StopResult::loss).sum();
         let counts = results.values().map(StopResult::open_transactions);
-        let records = loss.in_words(BySide {
-            source: self.source.name,
-            destination: self.destination.name,
-        });
+        // The source was silent at the stop, but may answer by now.
+        let records = if loss.why_unknown() == Some(Unknown::SourceSilent) {
+            loss.amount()
+        } else {
+            loss.in_words(BySide {
+                source: self.source.name,
+                destination: self.destination.name,
+            })
+        };
         let left = match (loss == Loss::NONE, counts.fold(0, i32::saturating_add)) {
             (_, 0) => records,
             (true, _) => "the records of open transactions".to_owned(),
@@ -69,8 +74,8 @@ impl MirrorView<'_> {
         // The repair of a pair ends this task, unless records are known to be missing.
         let remedy = if self.pairing.is_some() && !is_certain {
             format!(
-                "keep the data of {source}. This task ends when its repair has saved these records \
-                 in rescue topics\nto give them up, tell the owners of the topics, {}",
+                "keep the data of {source}. This task ends when the pair has compared both clusters, \
+                 and has saved or copied these records\nto give them up, tell the owners of the topics, {}",
                 self.dismissal(&topics)
             )
         } else {

@@ -145,8 +145,8 @@ spec:
             description: 'The copied records are safe, and mirroring continues by itself.
               Find out if the source is down or only unreachable from here: "truemirror check"
               on this host, and the status of the other processes. If the source stays down,
-              decide on a failover: docs/runbook/source-down.md. "truemirror stop --mirror
-              {{ $labels.mirror }} --all --dry-run" shows the effect.'
+              decide on a failover: docs/runbook/source-down.md. "truemirror status" shows
+              the loss and the command.'
             summary: The source of mirror {{ $labels.mirror }} has not answered for {{ $value
               }} s
           expr: truemirror_source_last_contact_seconds{job="truemirror"} > 60 unless on (mirror)
@@ -237,8 +237,8 @@ spec:
             severity: warning
         - alert: TruemirrorStateNotWritable
           annotations:
-            description: Copying can go on, but stop, switch and pause fail. "truemirror check"
-              and the status page name the cause and its remedy.
+            description: Copying can go on, but failover, switch and pause fail. "truemirror
+              check" and the status page name the cause and its remedy.
             summary: '{{ $labels.instance }} cannot write to the state topic, so a failover
               would fail'
           expr: truemirror_state_topic_unwritable{job="truemirror"} > 0

@@ -42,6 +42,11 @@ impl Clusters {
         self.is_pair() && self.verdict.destination.given_name().is_some()
     }
 
+    /// Such a site can have had a failover unnoticed, so a repeated failover here has an effect.
+    pub(super) fn is_other_site_silent(&self) -> bool {
+        self.is_pair() && self.verdict.source.answers == Some(false)
+    }
+
     /// The start of a line with a result.
     pub(super) fn prefix(&self) -> String {
         if self.is_named_pair() {
@@ -74,8 +79,13 @@ impl Clusters {
             source,
             destination,
         } = self.names();
+        let effect = if self.is_other_site_silent() {
+            "no topic moves"
+        } else {
+            "there is nothing to do"
+        };
         let mut text = format!(
-            "{}{destination} is active already for {}, so there is nothing to do.\n",
+            "{}{destination} is active already for {}, so {effect}.\n",
             self.prefix(),
             counted(topic_count, "topic")
         );

@@ -85,7 +85,7 @@ fn cause_of_unknown_age(verdict: &Verdict) -> String {
     } else if HALTED_COPIES.into_iter().any(|code| verdict.has(code)) {
         "not all topics are being copied"
     } else if verdict.copies_commits.is_none() {
-        "no process there tells it to this host"
+        "to see it, run this command there"
     } else {
         "truemirror has not measured it yet"
     };

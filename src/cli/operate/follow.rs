@@ -180,7 +180,7 @@ pub(super) fn done_text(
     };
     let fence = match fences_source {
         _ if switch.options.fence => {
-            "Its write fence stays, so a program that manages its ACLs must ignore User:*."
+            "Its write fence stays, so no program may remove the ACLs that deny Write there."
         }
         Some(true) => {
             "The pair sets a write fence there as soon as it copies back. Keep its producers \

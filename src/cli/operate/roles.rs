@@ -205,7 +205,7 @@ mod tests {
             ),
             (
                 |pair| pair.copies_commits = None,
-                "age at eu: no process there tells it",
+                "age at eu: to see it, run this command there",
             ),
             (
                 |pair| obstruct(pair, Code::NoProcess),

@@ -140,14 +140,20 @@ impl<'p> Preview<'p> {
             command.selection.contains(&topic.topic_name) && is_becoming_writable(topic)
         });
 
-        if topics.is_empty() && is_running {
-            self.approve_repetition(consent)?;
-        } else if !topics.is_empty() {
+        let names = command.clusters.names();
+        let act = format!("fail over to {}", names.destination);
+        if !topics.is_empty() {
             eprint(&self.question(&topics, described.as_ref()))?;
-            consent.obtain(&format!(
-                "fail over to {}",
-                command.clusters.names().destination
+            consent.obtain(&act)?;
+        } else if is_running {
+            self.approve_repetition(consent)?;
+        } else if command.clusters.is_other_site_silent() {
+            eprint(&format!(
+                "This command records a new failover, so that {} keeps its records when {} is \
+                 back.\n",
+                names.destination, names.source
             ))?;
+            consent.obtain(&act)?;
         }
         Ok(Approved {
             resolved,

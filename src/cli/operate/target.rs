@@ -255,9 +255,9 @@ async fn find_process(
     }
 
     let site = &verdict.destination.name;
-    let repeat = match choice.destination() {
-        Some(_) => "repeat this command".to_owned(),
-        None => format!("repeat this command with --mirror {mirror}"),
+    let repeat = match choice {
+        Choice::Named | Choice::Move { .. } => "repeat this command".to_owned(),
+        Choice::Active => format!("repeat this command with --mirror {mirror}"),
     };
     let has_sites = route
         .config

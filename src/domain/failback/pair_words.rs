@@ -150,8 +150,8 @@ impl Names {
 
     /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
-        const MOVE_CLIENTS: &str = "move all clients to one cluster. Its command first shows the \
-                                    records that it removes from the other one";
+        const MOVE_CLIENTS: &str = "move all clients to one cluster, then run its command at the \
+                                    other site. It first shows what it removes";
 
         let [first, second] = self.starts("to keep", start);
         [MOVE_CLIENTS.to_owned(), first, second]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
 use tokio::time::sleep;
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::SwitchOptions;
@@ -197,7 +198,11 @@ fn producer_lines(
 
     let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
     for (partition, states) in states_by_partition {
-        for state in states {
+        // Our own producers are left from the time when this cluster was the standby.
+        for state in states
+            .iter()
+            .filter(|state| !is_of_truemirror(state.producer_id))
+        {
             let has_open_transaction = state.current_txn_start_offset >= 0;
             if has_open_transaction || state.last_timestamp >= since_ms {
                 let activity = producers.entry(state.producer_id.0).or_default();
@@ -259,9 +264,14 @@ mod tests {
         let recent = || producer(RECENT_MS, NO_TRANSACTION);
         let old = || producer(RECENT_MS + 1, NO_TRANSACTION);
         let open = || producer(RECENT_MS + 1, 0);
+        let ours = ProducerState {
+            producer_id: ProducerId(i64::MAX),
+            ..recent()
+        };
 
         let cases = [
             (old(), old(), ""),
+            (ours, old(), ""),
             (
                 recent(),
                 old(),

@@ -57,9 +57,9 @@ impl WriteFence {
             User::Unknown => format!("unless truemirror is a super user at {source},"),
         };
         format!(
-            "{condition} the pair replaces the write fence by one ACL for each named writer.\n  \
-             Strimzi's User Operator removes such ACLs, and they do not stop a producer that has \
-             its right through User:*.\n  {KEEP_FENCE}"
+            "{condition} the write fence will deny each writer by name.\n  \
+             That is enough, unless User:* may write, or a program such as Strimzi's User Operator \
+             removes ACLs.\n  {KEEP_FENCE}"
         )
     }
 }

@@ -191,6 +191,7 @@ fn included(draft: &Draft) -> String {
         let topics = by_pattern.get(text.as_str()).into_iter().flatten();
         let matched: Vec<_> = topics.map(|(name, topic)| (*name, *topic)).collect();
         let remark = match &*matched {
+            [] if draft.source.may_have_authorizer => "not visible so far".to_owned(),
             [] => "no topic now".to_owned(),
             [(_, topic)] => counted(topic.partitions.len(), "partition"),
             several => {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
+use regex::Regex;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
@@ -181,7 +182,7 @@ impl Terminal {
         };
         let status = tokio::time::timeout(HANG, dialogue).await;
 
-        let mut printed = String::from_utf8(screen).unwrap().replace("\r\n", "\n");
+        let mut printed = visible_text(&screen);
         for alias in &self.aliases {
             printed = printed.replace(&alias.real, &alias.example);
         }
@@ -201,6 +202,14 @@ impl Drop for Terminal {
             eprintln!("files and logs in {}", self.directory.path().display());
         }
     }
+}
+
+/// A progress bar erases itself with escape sequences, so only the text behind them stays.
+fn visible_text(screen: &[u8]) -> String {
+    let erased = Regex::new(r"(?m)^.*\x1b\[\d*[A-Z]|\r").unwrap();
+    erased
+        .replace_all(&String::from_utf8_lossy(screen), "")
+        .into_owned()
 }
 
 /// Returns the output if it is the output of the page, and the exit code is the expected one.

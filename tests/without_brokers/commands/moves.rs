@@ -144,6 +144,24 @@ async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
 }
 
 #[tokio::test]
+async fn a_failover_to_the_active_cluster_is_a_change_while_eu_is_silent() {
+    let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
+    orders.desired_state = PartitionState::Stopped.number();
+    let mut listeners = Listeners::default();
+    let eu = json!({ "answers": false, "active_topics": 0 });
+    let (server, service) = site(&mut listeners, eu, vec![orders]).await;
+
+    let outcome = run(server, "failover --to us").await;
+
+    assert_eq!(outcome.code, 2, "{outcome:?}");
+    assert!(
+        outcome.stderr.contains("records a new failover"),
+        "{outcome:?}"
+    );
+    assert!(service.has_only_dry_runs());
+}
+
+#[tokio::test]
 async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
     let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
     orders.desired_state = PartitionState::Stopped.number();

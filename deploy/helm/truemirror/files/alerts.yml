@@ -154,7 +154,7 @@ groups:
           description: >-
             The copied records are safe, and mirroring continues by itself. Find out if the source is down or only unreachable from here:
             "truemirror check" on this host, and the status of the other processes. If the source stays down, decide on a failover:
-            docs/runbook/source-down.md. "truemirror stop --mirror {{ $labels.mirror }} --all --dry-run" shows the effect.
+            docs/runbook/source-down.md. "truemirror status" shows the loss and the command.
 
       - alert: TruemirrorDestinationAway
         expr: truemirror_destination_last_contact_seconds > 60
@@ -245,7 +245,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write to the state topic, so a failover would fail"
           description: >-
-            Copying can go on, but stop, switch and pause fail. "truemirror check" and the status page name the cause and its remedy.
+            Copying can go on, but failover, switch and pause fail. "truemirror check" and the status page name the cause and its remedy.
 
       - alert: TruemirrorStateNotLoaded
         expr: truemirror_state_partitions{state="loading"} > 0

@@ -168,9 +168,8 @@ impl Topic {
                 self.on_renewed(context, found, effects);
             }
             TopicIdentity::Deleted => {
-                let reason = "the destination topic was deleted while it was mirrored: truemirror \
-                              recover mirrors it from the beginning, and then it can be stopped, \
-                              too";
+                let reason = "the destination topic was deleted while it was mirrored; to copy \
+                              it from the beginning, run truemirror recover";
                 self.fail(
                     context,
                     &Reason::new(Code::DestinationTopicReplaced, reason),
