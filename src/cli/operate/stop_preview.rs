@@ -123,30 +123,30 @@ impl<'p> Preview<'p> {
         }
 
         let mut topics = self.moving_topics(&resolved.topics);
+        if topics.is_empty() {
+            // An earlier command has not ended, so the destination is not active yet.
+            let described_topics = described.iter().flat_map(|mirror| &mirror.topics);
+            let unfinished = described_topics.filter(|topic| is_becoming_writable(topic));
+            topics.extend(unfinished.map(|topic| Arc::clone(&topic.topic_name)));
+            topics.retain(|name| command.selection.contains(name));
+        }
         if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
             // Only the server knows the topics that the mirror has never recorded.
             let outcome = command.send_dry_run(&resolved.topics).await?;
             outcome.accepted_count(command.mirror)?;
             let mut found: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
-            if found.is_empty() {
+            if found.is_empty() && resolved.left_out.is_empty() {
                 consent.ensure_possible()?;
             }
             found.retain(|name| !resolved.is_left_out(name));
             topics = self.moving_topics(&found);
         }
 
-        let mut described_topics = described.iter().flat_map(|mirror| &mirror.topics);
-        let is_running = described_topics.any(|topic| {
-            command.selection.contains(&topic.topic_name) && is_becoming_writable(topic)
-        });
-
         let names = command.clusters.names();
         let act = format!("fail over to {}", names.destination);
         if !topics.is_empty() {
             eprint(&self.question(&topics, described.as_ref()))?;
             consent.obtain(&act)?;
-        } else if is_running {
-            self.approve_repetition(consent)?;
         } else if command.clusters.is_other_site_silent() {
             eprint(&format!(
                 "This command records a new failover, so that {} keeps its records when {} is \
@@ -158,22 +158,8 @@ impl<'p> Preview<'p> {
         Ok(Approved {
             resolved,
             described,
-            is_needless: topics.is_empty() && !is_running,
+            is_needless: topics.is_empty(),
         })
-    }
-
-    /// Following an earlier failover needs no consent. Ending its wait does: that loses records.
-    fn approve_repetition(&self, consent: Consent) -> Result<(), OperateError> {
-        let names = self.command.clusters.names();
-        eprint(&format!(
-            "An earlier failover or switch to {} has not ended.\n",
-            names.destination
-        ))?;
-
-        if self.flags.abandon_source {
-            consent.obtain(&format!("give up the last records of {}", names.source))?;
-        }
-        Ok(())
     }
 
     fn losses(&self) -> Option<Losses<'_>> {

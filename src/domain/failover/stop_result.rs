@@ -227,7 +227,7 @@ mod tests {
             (
                 reported(Ending::SourceSilent, None),
                 tail(35, 19),
-                "at least 19 records (a copy may differ from its source)",
+                "at least 19 records (a copy may differ from its original)",
             ),
             (
                 StoppedPartition::at(10, Ending::Unreported),

@@ -109,24 +109,23 @@ async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_t
 }
 
 #[tokio::test]
-async fn a_repeated_failover_is_not_done_before_the_first_and_asks_before_it_abandons_eu() {
-    let mut orders = topic("orders", vec![partition(0, "STOPPING")]);
-    orders.desired_state = PartitionState::Stopped.number();
+async fn a_repeated_failover_has_something_to_do_until_the_topics_are_writable() {
     let mut listeners = Listeners::default();
-    let eu = json!({ "answers": true, "active_topics": 0 });
-    let (server, service) = site(&mut listeners, eu, vec![orders]).await;
+    for (state, write_denied) in [("STOPPING", false), ("STOPPED", true)] {
+        let mut orders = topic("orders", vec![partition(0, state)]);
+        orders.desired_state = PartitionState::Stopped.number();
+        orders.write_denied = write_denied;
+        let eu = json!({ "answers": true, "active_topics": 0 });
+        let (server, service) = site(&mut listeners, eu, vec![orders]).await;
 
-    let abandoning = run(server, "failover --to us --abandon-source").await;
-    assert_eq!(abandoning.code, 2, "{abandoning:?}");
-    assert!(service.has_only_dry_runs());
+        let unconfirmed = run(server, "failover --to us --abandon-source").await;
+        assert_eq!(unconfirmed.code, 2, "{unconfirmed:?}");
+        assert!(service.has_only_dry_runs());
 
-    let following = run(server, "failover --to us --timeout 3s").await;
-    assert_eq!(following.code, 1, "{following:?}");
-    assert!(
-        following.stderr.contains("to us has not ended"),
-        "{following:?}"
-    );
-    assert!(!following.stdout.contains("is active"), "{following:?}");
+        let waiting = run(server, "failover --to us --yes --timeout 3s").await;
+        assert_eq!(waiting.code, 1, "{waiting:?}");
+        assert!(!waiting.stdout.contains("is active"), "{waiting:?}");
+    }
 }
 
 #[tokio::test]
