@@ -9,9 +9,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::info;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::additions::UNHEARD;
+use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::stop_result::SourceTail;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -77,10 +79,19 @@ impl Periodic for ResultJob {
 
         let results = Box::pin(self.results(&stops)).await;
         let MirrorContext { mirror, states, .. } = &self.context;
-        match states.record_stop_results(mirror, results).await {
-            Ok(()) => Pause::UntilChange(SPACING, None),
-            Err(_) => Pause::For(RETRY_PAUSE),
+        let loss: Loss = results.values().map(StopResult::loss).sum();
+        if states.record_stop_results(mirror, results).await.is_err() {
+            return Pause::For(RETRY_PAUSE);
         }
+
+        info!(
+            site = self.context.destination.name(),
+            %mirror,
+            topics = stops.len(),
+            left_behind = loss.amount(),
+            "the switch or failover has ended the copying"
+        );
+        Pause::UntilChange(SPACING, None)
     }
 }
 

@@ -145,10 +145,7 @@ impl ClusterOptions {
 
 /// A process has many handles on one cluster, and only the first of them logs its contact.
 fn log_first_contact(options: &ClusterOptions, cluster_id: &Arc<str>, connection: &Connection) {
-    static CONTACTED: Mutex<BTreeSet<Arc<str>>> = Mutex::new(BTreeSet::new());
-
-    let mut contacted = CONTACTED.lock().unwrap_or_else(PoisonError::into_inner);
-    if contacted.insert(Arc::clone(cluster_id)) {
+    if !options.secured.had_contact.swap(true, Ordering::Relaxed) {
         let side = options.side;
         let cluster = options.name();
         info!(cluster, %side, %cluster_id, peer = connection.peer(), "first contact");

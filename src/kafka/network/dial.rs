@@ -2,6 +2,7 @@
 //! the login. Must not keep connections or decide when to retry.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -39,6 +40,8 @@ pub struct Secured {
     pub(crate) view: Arc<View>,
     /// It is here for the same reason. `None` if the configuration has no words for the cluster.
     pub(crate) label: Option<Arc<Label>>,
+    /// The cluster has answered one of the handles that share these settings.
+    pub(crate) had_contact: Arc<AtomicBool>,
 }
 
 impl Secured {
@@ -58,6 +61,7 @@ impl Secured {
             principal: Some(security.principal().into()),
             view: Arc::default(),
             label: None,
+            had_contact: Arc::default(),
             has_iam: matches!(
                 sasl,
                 Some(Sasl::OauthBearer(Oauth {
