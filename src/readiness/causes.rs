@@ -203,7 +203,9 @@ impl TopicFacts<'_> {
             let is_copied = self.record.is_some() && state == PartitionState::Mirroring;
             (!is_copied).then(|| Problem {
                 detail: match state {
-                    PartitionState::Unknown => format!("{}-{index} has not begun", self.name),
+                    PartitionState::Unknown | PartitionState::Stopped => {
+                        format!("{}-{index} has not begun", self.name)
+                    }
                     PartitionState::LogTruncation => {
                         format!("{}-{index} is being compared or filled", self.name)
                     }

@@ -121,6 +121,13 @@ impl MirrorView<'_> {
     }
 
     fn replay_step(&self, rescues: &[RescueTopic]) -> String {
+        if self.source.listing.is_none() {
+            let source = self.source.name;
+            return format!(
+                "nothing until {source} answers: only {source} knows whether a replay has sent them"
+            );
+        }
+
         let mut topics: Vec<_> = rescues
             .iter()
             .map(|rescue| Arc::clone(&rescue.topic))
@@ -141,7 +148,7 @@ impl MirrorView<'_> {
 
         let counts = rescues.iter().map(|rescue| rescue.records);
         let mut text = format!(
-            "the repair of {} has saved {} that {} never got",
+            "the repair of {} has saved {} that {} lacked then",
             self.destination.name,
             counted(counts.fold(0, i64::saturating_add)),
             self.source.name

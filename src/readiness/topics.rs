@@ -280,7 +280,7 @@ impl MirrorView<'_> {
                 );
                 let remedy = self.pairing.map(|pairing| {
                     let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
-                    pairing.names.starts("if clients use", start).join("\n")
+                    pairing.names.starts(start).join("\n")
                 });
                 Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
             }
@@ -328,7 +328,11 @@ impl MirrorView<'_> {
             }
             UnreadyCause::NotCopied => {
                 let text = format!("{destination} has no complete copy of {words} yet: {detail}");
-                let remedy = format!("wait, and watch the copy: {}", self.describe_command());
+                // Kafka lists a dead process until its session ends, also after a restart of Kafka.
+                let remedy = format!(
+                    "wait if truemirror runs at {destination}, else start it. To watch the copy: {}",
+                    self.describe_command()
+                );
                 Finding::new(Wait, Code::NotCopied, text, remedy)
             }
         }

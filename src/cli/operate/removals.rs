@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::BySide;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
@@ -144,12 +145,7 @@ pub(super) fn removal_text(
     let mut lines = Vec::new();
     for topic in &removals.topics {
         if is_known(topic) {
-            lines.extend(known_removal_lines(
-                topic,
-                names.destination,
-                will,
-                removals.rescue,
-            ));
+            lines.extend(known_removal_lines(topic, names, will, removals.rescue));
         } else {
             lines.extend(unknown_removal_lines(topic, names, will));
         }
@@ -171,12 +167,13 @@ fn unknown_removal_lines(topic: &TopicRemoval, names: BySide<&str>, will: &str) 
 
 fn known_removal_lines(
     topic: &TopicRemoval,
-    cluster: &str,
+    names: BySide<&str>,
     will: &str,
     rescue: bool,
 ) -> Vec<String> {
     let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
     let name = &topic.topic_name;
+    let cluster = names.destination;
 
     let at_most = if topic.is_exact { "" } else { "at most " };
     let amount = format!("{at_most}{}", records(topic.records));
@@ -189,6 +186,13 @@ fn known_removal_lines(
         format!("{name}: truemirror {will} {effect}"),
         format!("  {}", topic.reason),
     ];
+    // Older versions parse the words of a reason, so it cannot have the names.
+    if names != UNNAMED_CLUSTERS {
+        lines.push(format!(
+            "  (the source is {}, and the destination {cluster})",
+            names.source
+        ));
+    }
 
     for cut in &topic.cuts {
         let from = cut.from_offset;
@@ -250,11 +254,13 @@ mod tests {
         let wanted = "\
 a: truemirror would REMOVE 3 records from the end of the topic at us
   the reason
+  (the source is eu, and the destination us)
   partition 2: 3 records from offset 10 to 12
   only at us: 1 record, LOST (rescue = false)
   nothing is removed until this obstacle is gone: a right
 b: truemirror would DELETE the topic at us with at most 900 records, and copy it again
   the reason
+  (the source is eu, and the destination us)
   only at us: 1 record, LOST (rescue = false)
 c: truemirror would DELETE an unknown number of records at us if the topic differs from eu
   the comparison has failed: the reason

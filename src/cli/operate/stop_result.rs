@@ -214,8 +214,8 @@ impl Results {
         let short_topics = self.topics.values().filter(|result| result.falls_short());
         if let count @ 1.. = short_topics.count() {
             text.push_str(&format!(
-                "WARNING: {destination} lacks records of {}, or can lack some. Keep them at \
-                 {source}; truemirror status has this task.\n",
+                "WARNING: {source} can have records of {} that {destination} lacks, so do not \
+                 wipe its disks.\n",
                 counted(count, "topic")
             ));
         }
@@ -289,8 +289,9 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
          partitions and topics.\n  \
          A transaction can be in only some of its partitions: check the results of exactly-once \
          applications.\n  \
-         Groups repeat the work since their copied commits, and new groups have no offsets.\n  \
-         They do not repeat work whose results were in a missing partition or topic.\n"
+         Consumers get their last records again, and the newest groups have no commits.\n  \
+         If an application wrote to a topic or partition that {destination} lacks, move its group \
+         back to redo that work.\n"
     )
 }
 

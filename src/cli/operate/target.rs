@@ -271,7 +271,8 @@ async fn find_process(
 
     let text = match processes {
         Some([process, ..]) => format!(
-            "truemirror at {site} does not answer from here at {}. On its host {}, {repeat}",
+            "This command needs truemirror at {site}, and this host does not reach its listener \
+             {}.\nGo to its host {}, and {repeat}",
             process.listener, process.host
         ),
         Some([]) => format!(
@@ -279,7 +280,10 @@ async fn find_process(
              run{site_flag}"
         ),
         None => {
-            format!("truemirror at {site} does not answer from here. On one of its hosts, {repeat}")
+            format!(
+                "This command needs truemirror at {site}, which this host does not reach.\n\
+             Go to one of its hosts, and {repeat}"
+            )
         }
     };
     Err(OperateError::Elsewhere(text))

@@ -117,7 +117,7 @@ impl Row {
         }
 
         let kept_keys = format!(
-            "{active} has its own values for their keys (keys: {})",
+            "{active} has its own values for their keys (number of keys: {})",
             outcome.kept_keys
         );
         for (count, cause) in [
@@ -208,7 +208,8 @@ pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
     let commands: Vec<String> = rows.iter().filter_map(Row::delete_command).collect();
     if !commands.is_empty() {
         let commands = commands.join("\n  ");
-        let heading = "truemirror deletes nothing. To delete the replayed rescue topics:";
+        let heading = "A record that a replay has left out for its key is only in the rescue topic. \
+                       If you need no such record, run:";
         writeln!(text, "\n{heading}\n  {commands}").ok();
     }
     text

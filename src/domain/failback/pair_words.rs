@@ -129,7 +129,7 @@ impl Names {
             ),
             WaitCause::Undecided => format!(
                 "both clusters have the topic, and no command says which is active; {}",
-                self.starts("if clients use", start).join("; ")
+                self.starts(start).join("; ")
             ),
             WaitCause::Deleted => format!(
                 "the topic was deleted at {destination}, and truemirror does not create it from \
@@ -150,19 +150,27 @@ impl Names {
 
     /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
-        const MOVE_CLIENTS: &str = "move all clients to one cluster, then run its command at the \
-                                    other site. It first shows what it removes";
+        const MOVE_CLIENTS: &str = "move all clients to one cluster, then choose a command. It \
+                                    first shows the records that it removes";
 
-        let [first, second] = self.starts("to keep", start);
+        let keep =
+            |kept, other, mirror| format!("to keep {kept}, go to {other} and {}", start(mirror));
+        let mut choices = [
+            keep(&self.source, &self.destination, &self.mirror),
+            keep(&self.destination, &self.source, &self.pair),
+        ];
+        choices.sort();
+
+        let [first, second] = choices;
         [MOVE_CLIENTS.to_owned(), first, second]
     }
 
-    /// For each cluster: the `condition`, its name, and the step that makes it active. They are
+    /// For each cluster: the step that makes it active. They are
     /// sorted, so both sites show the same text.
-    pub fn starts(&self, condition: &str, start: impl Fn(&Arc<str>) -> String) -> [String; 2] {
+    pub fn starts(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 2] {
         let mut lines = [
-            format!("{condition} {}, {}", self.source, start(&self.mirror)),
-            format!("{condition} {}, {}", self.destination, start(&self.pair)),
+            format!("if clients use {}, {}", self.source, start(&self.mirror)),
+            format!("if clients use {}, {}", self.destination, start(&self.pair)),
         ];
         lines.sort();
         lines

@@ -30,8 +30,10 @@ enum Trouble {
 }
 
 fn is_named(topic: &str, stop: &Outcome) -> bool {
-    let mut lines = stop.errors.lines();
-    lines.any(|line| line.contains(WARNING) && line.contains(topic))
+    // The further lines of a warning are indented.
+    let errors = stop.errors.replace("\n  ", " ");
+    let mut warnings = errors.lines();
+    warnings.any(|warning| warning.contains(WARNING) && warning.contains(topic))
 }
 
 impl<'w> Operator<'w> {
