@@ -72,7 +72,9 @@ impl MirrorView<'_> {
         );
 
         // The repair of a pair ends this task, unless records are known to be missing.
-        let remedy = if self.pairing.is_some() && !is_certain {
+        let remedy = if topics.iter().all(|topic| self.conflicts.contains(topic)) {
+            "end the conflict first; this task is no reason to prefer a cluster".to_owned()
+        } else if self.pairing.is_some() && !is_certain {
             format!(
                 "keep the data of {source}. This task ends when the pair has compared both clusters, \
                  and has saved or copied these records\nto give them up, tell the owners of the topics, {}",

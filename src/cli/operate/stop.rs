@@ -195,6 +195,9 @@ impl TopicCommand<'_> {
         let all_accepted = if is_needless {
             let count = outcome.topics.len() + resolved.left_out.len();
             self.output.say(&self.clusters.nothing_to_do(count))?;
+            if self.clusters.is_other_site_silent() {
+                self.output.say("The failover is recorded.\n")?;
+            }
             true
         } else {
             self.print_stop(&outcome)?

@@ -23,7 +23,12 @@ const WARNINGS: [&str; 3] = [
      schema now.",
 ];
 
-/// What has become of a rescue topic.
+const DELETE_WHOLE: &str =
+    "The active cluster has all records of these rescue topics. To delete them:";
+const DELETE_DOUBTFUL: &str = "WARNING: If their topic is compacted, these rescue topics can have \
+     the only copy of a value. Read them before you delete them:";
+
+/// The result for one rescue topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     WouldReplay,
@@ -51,6 +56,12 @@ impl Row {
             self.ending,
             Ending::Replayed | Ending::LeftOut(LeftOut::Replayed)
         )
+    }
+
+    /// The journal does not say why an earlier call has left a record out.
+    fn is_known_to_be_sent_whole(&self) -> bool {
+        let outcome = &self.outcome;
+        self.ending == Ending::Replayed && outcome.done_before == 0 && outcome.superseded == 0
     }
 
     fn delete_command(&self) -> Option<String> {
@@ -129,6 +140,12 @@ impl Row {
                 lines.push(format!("left out {}: {cause}", records(count)));
             }
         }
+        lines.extend(outcome.first_superseded.iter().map(|record| {
+            format!(
+                "  one is at offset {} of partition {} of this rescue topic",
+                record.offset, record.partition
+            )
+        }));
 
         lines.extend(outcome.raced_keys.iter().map(raced_line));
         match &self.ending {
@@ -205,12 +222,13 @@ pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
         writeln!(text, "\nWARNING: {}", warnings.join("\nWARNING: ")).ok();
     }
 
-    let commands: Vec<String> = rows.iter().filter_map(Row::delete_command).collect();
-    if !commands.is_empty() {
-        let commands = commands.join("\n  ");
-        let heading = "A record that a replay has left out for its key is only in the rescue topic. \
-                       If you need no such record, run:";
-        writeln!(text, "\n{heading}\n  {commands}").ok();
+    let (whole, doubtful): (Vec<_>, Vec<_>) =
+        rows.iter().partition(|row| row.is_known_to_be_sent_whole());
+    for (rows, heading) in [(whole, DELETE_WHOLE), (doubtful, DELETE_DOUBTFUL)] {
+        let commands: Vec<String> = rows.into_iter().filter_map(Row::delete_command).collect();
+        if !commands.is_empty() {
+            writeln!(text, "\n{heading}\n  {}", commands.join("\n  ")).ok();
+        }
     }
     text
 }

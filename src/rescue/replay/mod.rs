@@ -36,7 +36,7 @@ use self::originals::Run;
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
 pub use self::place::{Place, Route, Site};
-pub use self::report::{Outcome, Progress, RacedKey};
+pub use self::report::{Outcome, Progress, RacedKey, RescuePosition};
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
 

@@ -12,7 +12,7 @@ use super::journal::{Replayed, Writer};
 use super::lost::LostAgain;
 use super::originals::{Finder, Rescued, Run};
 use super::place::{Bounds, Place};
-use super::report::{Outcome, Progress, RacedKey};
+use super::report::{Outcome, Progress, RacedKey, RescuePosition};
 use super::sender::Sender;
 
 /// Follows the active log of a compacted partition from the failover on.
@@ -202,7 +202,10 @@ impl PartitionReplay<'_, '_> {
         match fate {
             Fate::AlreadyThere => self.outcome.already_there += 1,
             Fate::RescuedTwice => self.outcome.rescued_twice += 1,
-            Fate::Superseded => self.outcome.superseded += 1,
+            Fate::Superseded => self.outcome.note_superseded(RescuePosition {
+                partition: self.index,
+                offset: position,
+            }),
             Fate::Send => {
                 self.outcome.not_compared += u64::from(original.offset < self.active.start);
                 match &mut self.sender {

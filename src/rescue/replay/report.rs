@@ -18,7 +18,9 @@ pub struct Outcome {
     pub rescued_twice: u64,
     /// Left out: their keys have newer records.
     pub superseded: u64,
-    /// The number of these keys.
+    /// The first of these records.
+    pub first_superseded: Vec<RescuePosition>,
+    /// The number of their keys.
     pub kept_keys: usize,
     /// The records to send whose old offsets lie in front of the active log.
     pub not_compared: u64,
@@ -29,6 +31,24 @@ pub struct Outcome {
     /// The topic has `message.timestamp.type=LogAppendTime`.
     #[serde(skip)]
     pub gets_new_timestamps: bool,
+}
+
+impl Outcome {
+    pub(super) fn note_superseded(&mut self, position: RescuePosition) {
+        const MOST_POSITIONS: usize = 20;
+
+        self.superseded += 1;
+        if self.first_superseded.len() < MOST_POSITIONS {
+            self.first_superseded.push(position);
+        }
+    }
+}
+
+/// The position of a record in its rescue topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct RescuePosition {
+    pub partition: i32,
+    pub offset: i64,
 }
 
 /// A key whose newer record has a replayed record behind it.

@@ -122,7 +122,10 @@ impl<'a> Negotiation<'a> {
 
     /// Points the keys at a valid file of a client. False if the operator has no such file.
     pub(super) fn ask_for_properties_file(&mut self, prompt: &Prompt) -> Result<bool, StdinError> {
-        let question = format!("A client.properties for {}", self.peer.name);
+        let question = format!(
+            "A client.properties for {}, with the login of truemirror",
+            self.peer.name
+        );
         let answer = prompt.optional(&question, |file| {
             let keys = Keys::new(&[("properties_file".to_owned(), file.to_owned())]);
             keys.security(file).map_err(|errors| errors.to_string())?;

@@ -387,6 +387,7 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     let row = rows_of(racing, 4).await.remove(0);
     let counts = json!([row["sent"], row["superseded"], row["kept_keys"]]);
     assert_eq!(counts, json!([4, 4, 2]), "{row:#}");
+    assert_eq!(row["first_superseded"].as_array().unwrap().len(), 4);
     let named = json!([{"key": "\"raced\"", "partition": 0, "offset": offset}]);
     assert_eq!(row["raced_keys"], named);
 
