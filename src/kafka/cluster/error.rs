@@ -52,6 +52,9 @@ pub enum ClusterError {
         /// The address of the broker that answered.
         address: Arc<str>,
     },
+    /// A broker lacks all topics, as it does while it starts. Its response was not used.
+    #[doc(hidden)]
+    NoTopics { side: Side },
     /// Another variant with the words of the configuration, for which the released variants have no
     /// field. Match on [`Self::kind`].
     #[doc(hidden)]
@@ -96,6 +99,10 @@ impl ClusterError {
                 );
                 Message::caused(text, source)
             }
+            Self::NoTopics { side } => Message::complete(format!(
+                "{} lists none of its topics; its brokers may still be starting",
+                name(side)
+            )),
             Self::AnotherCluster {
                 side,
                 expected,

@@ -1,6 +1,7 @@
 //! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all
 //! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
+mod absence;
 pub mod contact;
 mod error;
 mod finished_ranges;
@@ -30,6 +31,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
 
+use self::absence::{Presence, shows_any_topic};
 pub use crate::cluster::error::ClusterError;
 use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
@@ -178,6 +180,7 @@ struct ClusterState {
     preferred: Mutex<Option<BrokerId>>,
     /// Another cluster has responded to the last refresh.
     is_replaced: AtomicBool,
+    presence: Mutex<Presence>,
     sign_of_life: SignOfLife,
     tasks: TaskTracker,
 }
@@ -247,6 +250,7 @@ impl Cluster {
             refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
+            presence: Mutex::default(),
             sign_of_life: options.secured.sign_of_life().unwrap_or_default(),
             tasks,
             options,
@@ -370,6 +374,13 @@ impl Cluster {
         self.inner.refresh(topics).await
     }
 
+    /// Says that the cluster has had topics, before this client has seen one. A listing without any
+    /// topic is then an error until it has lasted longer than the start of a broker.
+    #[doc(hidden)]
+    pub fn expect_topics(&self) {
+        *self.inner.presence() = Presence::HasTopics;
+    }
+
     /// Requests a refresh of the topics of interest in the background. It begins at once, or a
     /// moment later if another refresh has just ended. Failed refreshes are retried with growing
     /// pauses.
@@ -435,6 +446,10 @@ impl Cluster {
 impl ClusterState {
     fn interest(&self) -> MutexGuard<'_, Vec<Arc<str>>> {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn presence(&self) -> MutexGuard<'_, Presence> {
+        self.presence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn broker(&self, id: BrokerId, lane: PoolLane) -> Result<Connection, ConnectError> {
@@ -526,6 +541,16 @@ impl ClusterState {
                     let metadata = Metadata::from_response(response);
                     self.check_cluster_id(&metadata, &connection)?;
                     self.is_replaced.store(false, Ordering::Relaxed);
+
+                    let is_believed = if is_for_all_topics || shows_any_topic(&metadata) {
+                        self.presence().believes(&metadata, Instant::now())
+                    } else {
+                        self.confirms_absence(&metadata, &connection).await
+                    };
+                    if !is_believed {
+                        return Err(self.options.labelled(ClusterError::NoTopics { side }));
+                    }
+
                     self.absorb(&metadata, is_for_all_topics);
                     return Ok(Arc::new(metadata));
                 }
@@ -545,6 +570,36 @@ impl ClusterState {
                 }
             }
         }
+    }
+
+    /// Checks a `response` that has none of the requested topics. If this client has known one of
+    /// them, a listing of the same broker must lack that topic too, and must be believable.
+    async fn confirms_absence(&self, response: &Metadata, connection: &Connection) -> bool {
+        let leaders = Arc::clone(&self.leaders.borrow());
+        let was_known = |name: &str| {
+            let known = leaders.topics.get(name);
+            known.is_some_and(|topic| !topic.partitions.is_empty())
+        };
+        let mut vanished: Vec<&Arc<str>> = response.topics.keys().collect();
+        vanished.retain(|name| response.id_of(name).is_none() && was_known(name));
+        if vanished.is_empty() {
+            return true;
+        }
+
+        let all_topics = MetadataRequest::default()
+            .with_topics(None)
+            .with_allow_auto_topic_creation(false);
+        let Ok(listing) = connection
+            .call(&all_topics, self.options.request_timeout)
+            .await
+        else {
+            return false;
+        };
+        let listing = Metadata::from_response(listing);
+
+        // The broker can have received its topics between both requests.
+        let is_back = |name: &Arc<str>| listing.id_of(name) == Some(leaders.topic_id(name));
+        self.presence().believes(&listing, Instant::now()) && !vanished.into_iter().any(is_back)
     }
 
     /// A muted connection says nothing, sometimes for minutes, whether its broker lives or not.
@@ -577,6 +632,7 @@ impl ClusterState {
 
     /// Notes if the last address that was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
+        self.presence().note_failure();
         if let ConnectError::AnotherCluster { .. } = source.decisive() {
             self.is_replaced.store(true, Ordering::Relaxed);
         }

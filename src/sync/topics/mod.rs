@@ -288,6 +288,7 @@ impl TopicReconciler {
                 // Rounds can do nothing until the state topic is loaded.
                 () = model.until_loaded(), if !is_model_loaded => {
                     is_model_loaded = true;
+                    self.expect_source_topics();
                     self.schedule.round_within(Duration::ZERO);
                 }
                 Ok(()) = loaded.changed() => {
@@ -301,6 +302,15 @@ impl TopicReconciler {
                 }
             }
             self.apply_effects();
+        }
+    }
+
+    /// A process can start together with a broker of its source. That broker's first responses lack
+    /// all topics, and must not pass for their deletion.
+    fn expect_source_topics(&self) {
+        let held = self.context.pick(|record| record.is_held().then_some(()));
+        if !held.is_empty() {
+            self.context.source.expect_topics();
         }
     }
 
