@@ -140,7 +140,6 @@ pub fn read_elsewhere(
         cluster,
         topic,
         topic_id: None,
-        partitions,
         request_timeout,
         model: model.clone(),
     };
@@ -278,7 +277,6 @@ impl Coordinators {
             cluster: self.parts.cluster.clone(),
             topic: Arc::clone(&self.parts.topic.name),
             topic_id: Some(id),
-            partitions: self.parts.topic.partitions,
             request_timeout: self.parts.request_timeout,
             model: self.model.clone(),
         };

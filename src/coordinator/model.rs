@@ -169,6 +169,15 @@ impl ReadModel {
         );
     }
 
+    /// Forgets all records, and starts to read a topic with this many partitions.
+    pub(super) fn clear(&self, partitions: i32) {
+        self.write().clear();
+        self.begin(partitions);
+        self.inner
+            .version
+            .send_modify(|version| *version = version.wrapping_add(1));
+    }
+
     /// The states of an earlier topic that are missing in the log of this partition. See
     /// [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {

@@ -15,6 +15,7 @@ use tracing::{debug, error, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::backoff::Backoff;
@@ -65,9 +66,9 @@ struct Reader {
 pub(super) struct Tail {
     pub(super) cluster: Cluster,
     pub(super) topic: Arc<str>,
-    /// The id of the topic; `None` accepts any id.
+    /// The id of the topic. With `None` the reader follows the name, and starts again from an empty
+    /// model when another topic gets that name.
     pub(super) topic_id: Option<TopicId>,
-    pub(super) partitions: i32,
     pub(super) request_timeout: Duration,
     pub(super) model: ReadModel,
 }
@@ -95,14 +96,24 @@ impl Tail {
     }
 
     async fn follow(&self, stop: &CancellationToken) {
-        let read = |partition| (partition, self.model.end(partition));
-        let mut positions: BTreeMap<i32, i64> = (0..self.partitions).map(read).collect();
+        let mut positions = self.positions();
+        let mut followed_id = TopicId::default();
         let mut idle: BTreeMap<BrokerId, Reader> = BTreeMap::new();
         let mut busy = BTreeSet::new();
         let mut pending: FuturesUnordered<BoxFuture<'static, FetchDone>> = FuturesUnordered::new();
         let mut leaders = self.cluster.watch();
 
         loop {
+            // The records of a deleted topic say nothing about the site, and its offsets are not
+            // those of the new topic.
+            if let Some(partitions) = self.partitions_of_successor(&mut followed_id) {
+                self.model.clear(partitions);
+                positions = self.positions();
+                idle.clear();
+                busy.clear();
+                pending.clear();
+            }
+
             for (broker, wanted) in self.partitions_by_leader(&positions) {
                 if busy.insert(broker) {
                     let reader = idle.remove(&broker).unwrap_or_default();
@@ -121,6 +132,27 @@ impl Tail {
                 () = sleep(PAUSE), if pending.is_empty() => self.cluster.request_refresh(),
             }
         }
+    }
+
+    fn positions(&self) -> BTreeMap<i32, i64> {
+        let partitions = 0..self.model.partitions();
+        partitions
+            .map(|partition| (partition, self.model.end(partition)))
+            .collect()
+    }
+
+    /// The number of partitions, if the name now belongs to another topic than `followed_id`. Takes
+    /// the listed id in any case.
+    fn partitions_of_successor(&self, followed_id: &mut TopicId) -> Option<i32> {
+        let leaders = self.cluster.leaders();
+        let listed = leaders.topics.get(&self.topic)?;
+        if self.topic_id.is_some() || listed.partitions.is_empty() {
+            return None;
+        }
+
+        let known = std::mem::replace(followed_id, listed.topic_id);
+        let is_replaced = is_gone(known, Some(listed.topic_id));
+        is_replaced.then(|| listed.partitions.len().try_into().unwrap_or(i32::MAX))
     }
 
     fn apply_outcome(
