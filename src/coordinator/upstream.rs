@@ -180,14 +180,18 @@ pub(super) async fn read_to_end(
             .map(|index| TopicPartition::new(name, index))
             .collect();
         let count = partitions.len();
-        let (logs, _) = logs(cluster, partitions, limit).await;
-        let is_complete = logs.len() >= count;
+        let (mut ends, _) = logs(cluster, partitions.clone(), limit).await;
+        // One lost connection must not make the state topic look unreadable.
+        if ends.len() < count {
+            (ends, _) = logs(cluster, partitions, limit).await;
+        }
+        let is_complete = ends.len() >= count;
         if !is_complete {
             cluster.request_refresh();
         }
 
         while !model.is_loaded()
-            || logs
+            || ends
                 .iter()
                 .any(|(name, log)| model.end(name.partition) < *log.end())
         {
