@@ -49,12 +49,22 @@ impl Switcher {
 
         let source = self.list_source().await?;
 
+        let context = self.context();
+        let plan = context
+            .states
+            .pairing(&context.mirror)
+            .map(|pairing| pairing.plan());
+
         let mut partitions = SwitchPartitions::default();
         for topic in self.added_topics(topics, patterns, &source)? {
             // A switch never drops a topic, so it waits until it is known whether the mirror begins
             // with this one.
+            let has_record = self.topic_record(&topic).is_some();
+            if !has_record && plan.is_some() {
+                continue;
+            }
             let selection = self.lister.selector.selection(&topic, &source);
-            if selection == TopicSelection::OriginUnknown && self.topic_record(&topic).is_none() {
+            if !has_record && selection == TopicSelection::OriginUnknown {
                 partitions.not_begun.push(TopicPartition::of(&topic, 0));
             } else {
                 partitions.added_topics.push(topic);
@@ -66,11 +76,16 @@ impl Switcher {
         }
 
         // A new topic of a pair gets its direction first. After the switch it would follow the
-        // switched topics.
-        let context = self.context();
-        if context.states.pairing(&context.mirror).is_some() {
+        // switched topics, which changes nothing if it belongs to the destination already.
+        if let Some(plan) = plan {
             for topic in self.lister.selected_topics(&source).into_keys() {
-                if self.topic_record(&topic).is_none() {
+                let belongs_to_destination = plan.topics.get(&topic).is_some_and(|planned| {
+                    matches!(
+                        planned.act,
+                        Act::Wait(WaitCause::ActiveHere | WaitCause::TheirTurn)
+                    )
+                });
+                if self.topic_record(&topic).is_none() && !belongs_to_destination {
                     partitions.not_begun.push(TopicPartition::of(&topic, 0));
                 }
             }
