@@ -200,7 +200,13 @@ impl TopicFacts<'_> {
         topic.partitions.keys().find_map(|index| {
             let value = self.partitions.get(&self.key(*index));
             let state = value.map(PartitionValue::shown_state).unwrap_or_default();
-            let is_copied = self.record.is_some() && state == PartitionState::Mirroring;
+            // The processes notice the deletion of a copy only after two listings.
+            let is_missing = self
+                .listings
+                .destination
+                .is_some_and(|listing| listing.id_of(self.name).is_none());
+            let is_copied =
+                self.record.is_some() && state == PartitionState::Mirroring && !is_missing;
             (!is_copied).then(|| Problem {
                 detail: match state {
                     PartitionState::Unknown | PartitionState::Stopped => {
@@ -208,6 +214,9 @@ impl TopicFacts<'_> {
                     }
                     PartitionState::LogTruncation => {
                         format!("{}-{index} is being compared or filled", self.name)
+                    }
+                    PartitionState::Mirroring if is_missing => {
+                        format!("{}-{index} does not exist there", self.name)
                     }
                     _ => format!("{}-{index} is {state}", self.name),
                 },
@@ -310,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_ready_when_each_partition_of_the_source_is_mirroring() {
-        let cases: [(fn(&mut Case), _); 9] = [
+        let cases: [(fn(&mut Case), _); 10] = [
             (|_| {}, None),
             (|case| case.source = None, None),
             (
@@ -318,6 +327,10 @@ mod tests {
                 Some(UnreadyCause::NotCopied),
             ),
             (|case| case.record = None, Some(UnreadyCause::NotCopied)),
+            (
+                |case| case.destination = Some(Metadata::default()),
+                Some(UnreadyCause::NotCopied),
+            ),
             (
                 |case| case.states[1] = Paused,
                 Some(UnreadyCause::NotCopied),

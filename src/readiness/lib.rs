@@ -43,6 +43,7 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
@@ -326,10 +327,34 @@ fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
             verdict.set_loss([loss, doubt].into_iter().sum());
         }
         add_unread_states(&mut verdict, unread);
-        verdict.findings.sort_by_key(|finding| finding.severity);
         verdicts.push(verdict);
     }
+
+    move_ended_topics_to_leader(&mut verdicts);
+    for verdict in &mut verdicts {
+        verdict.findings.sort_by_key(|finding| finding.severity);
+    }
     verdicts
+}
+
+/// An ended topic holds up a switch in either direction, so the mirror that a switch would use must
+/// not look ready.
+fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
+    let [first, second] = verdicts else {
+        return;
+    };
+    let (leader, other) = match (first.leads(), second.leads()) {
+        (true, false) => (first, second),
+        (false, true) => (second, first),
+        _ => return,
+    };
+
+    if !leader.has(Code::TopicEnded) {
+        let ended = other
+            .findings
+            .extract_if(.., |finding| finding.is(Code::TopicEnded));
+        leader.findings.extend(ended);
+    }
 }
 
 async fn plan_both(
