@@ -55,7 +55,10 @@ impl Draft<'_> {
                     .topic(mirror, topic)
                     .is_some_and(|record| record.stop_adds.is_some());
             let ends_copy = copied.contains(topic) || is_added;
-            let is_promoted = promoted.as_ref().is_some_and(|names| names.contains(topic));
+            let is_promoted = promoted.as_ref().is_some_and(|names| {
+                names.contains(topic)
+                    || (!facts.source_has_answered && self.has_source_returned(mirror, topic))
+            });
 
             if outcome.is_ok() && !options.dry_run && (ends_copy || is_promoted) {
                 let note = StopNote {
@@ -67,6 +70,18 @@ impl Draft<'_> {
             }
         }
         outcomes
+    }
+
+    /// True if the source was dead at the stop of this topic, and has been seen since or is no
+    /// longer watched. It may then have taken over without this site's knowledge.
+    fn has_source_returned(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let was_dead = self
+            .stop_note(mirror, topic)
+            .is_some_and(|note| !note.source_has_answered);
+        let watch = self
+            .topic(mirror, topic)
+            .and_then(|record| record.source_watch.as_ref());
+        was_dead && watch.is_some_and(|watch| watch.is_over || !watch.partitions.is_empty())
     }
 
     /// The topics of a pair whose clients may use the other cluster until this command.
