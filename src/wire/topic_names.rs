@@ -13,6 +13,7 @@ use crate::api::admin::text;
 use crate::api::fetch::{FetchRequest, FetchResponse};
 use crate::api::leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::api::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
+use crate::api::log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::api::producers::{DescribeProducersRequest, DescribeProducersResponse};
 use crate::api::share_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
@@ -160,6 +161,22 @@ impl Translation for FetchRequest {
     fn prepend_prefix(response: &mut FetchResponse, prefix: &TopicPrefix) {
         for fetched in &mut response.responses {
             fetched.topic.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for DescribeLogDirsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for described in &mut request.topics {
+            described.topic.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut DescribeLogDirsResponse, prefix: &TopicPrefix) {
+        for described in response.results.iter_mut().flat_map(|dir| &mut dir.topics) {
+            described.name.rename_to_copy(prefix);
         }
     }
 }

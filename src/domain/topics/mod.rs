@@ -8,6 +8,8 @@ pub mod drill;
 pub mod ending;
 pub mod prefix;
 pub mod read_only;
+pub mod replication;
 pub mod rescue;
 pub mod selection;
+pub mod size_limit;
 pub mod write_fence;

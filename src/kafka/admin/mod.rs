@@ -4,8 +4,10 @@
 pub mod acls;
 mod configs;
 mod errors;
+pub mod log_sizes;
 pub mod permissions;
 pub mod quotas;
+pub mod replication;
 pub mod source_topic;
 mod topics;
 

@@ -27,6 +27,7 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_wire::api::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
 };
+use truemirror_wire::api::log_dirs;
 use truemirror_wire::api::{
     broker_lifecycle, delete_records, fetch, groups as membership, leader_epoch, list_offsets,
     produce, producers, replicas, txn_markers,
@@ -318,6 +319,7 @@ requests! {
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
         admin::DescribeAclsRequest => describe_acls,
+        log_dirs::DescribeLogDirsRequest => describe_log_dirs,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,

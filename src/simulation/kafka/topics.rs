@@ -21,6 +21,10 @@ use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::types::TopicId;
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
+use truemirror_wire::api::log_dirs::{
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
+};
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
@@ -323,6 +327,38 @@ impl State {
                 .with_error_code(code.0)
         });
         IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+    }
+
+    pub(super) fn describe_log_dirs(
+        &mut self,
+        request: DescribeLogDirsRequest,
+    ) -> DescribeLogDirsResponse {
+        let mut topics = Vec::new();
+        for requested in request.topics {
+            let sizes = requested.partitions.iter().filter_map(|index| {
+                let log = &self.partition(&requested.topic, *index).ok()?.log;
+                let (bytes, _) = log.read(log.start()..log.end(), usize::MAX);
+                Some(DescribeLogDirsPartition {
+                    partition_index: *index,
+                    partition_size: bytes.len().try_into().unwrap(),
+                    ..DescribeLogDirsPartition::default()
+                })
+            });
+            let partitions = sizes.collect();
+            topics.push(DescribeLogDirsTopic {
+                name: requested.topic,
+                partitions,
+            });
+        }
+
+        let directory = DescribeLogDirsResult {
+            topics,
+            ..DescribeLogDirsResult::default()
+        };
+        DescribeLogDirsResponse {
+            results: vec![directory],
+            ..DescribeLogDirsResponse::default()
+        }
     }
 
     pub(super) fn create_topics(&mut self, request: CreateTopicsRequest) -> CreateTopicsResponse {

@@ -8,6 +8,7 @@ pub mod fetch;
 pub mod groups;
 pub mod leader_epoch;
 pub mod list_offsets;
+pub mod log_dirs;
 pub mod produce;
 pub mod producers;
 pub mod replicas;

@@ -15,6 +15,7 @@ use super::fetch::*;
 use super::groups::*;
 use super::leader_epoch::*;
 use super::list_offsets::*;
+use super::log_dirs::*;
 use super::produce::*;
 use super::producers::*;
 use super::replicas::*;
@@ -34,6 +35,7 @@ macro_rules! for_every_message {
             ListOffsetsRequest ListOffsetsResponse ProduceRequest ProduceResponse DescribeProducersRequest
             DescribeProducersResponse InitProducerIdRequest InitProducerIdResponse WriteTxnMarkersRequest
             WriteTxnMarkersResponse OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse DeleteRecordsRequest
+            DescribeLogDirsRequest DescribeLogDirsResponse
             DeleteRecordsResponse FindCoordinatorRequest FindCoordinatorResponse JoinGroupRequest JoinGroupResponse
             HeartbeatRequest HeartbeatResponse LeaveGroupRequest LeaveGroupResponse SyncGroupRequest SyncGroupResponse
             SaslHandshakeRequest SaslHandshakeResponse ConsumerProtocolSubscription ConsumerProtocolAssignment

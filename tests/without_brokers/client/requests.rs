@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::task::JoinSet;
@@ -17,7 +19,9 @@ use tokio_util::task::TaskTracker;
 use truemirror_domain::address::Address;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use truemirror_domain::side::Side;
+use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::connect::{BoxStream, Connect, TcpConnector};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions};
@@ -791,6 +795,66 @@ async fn nobody_reachable_is_an_error_that_names_the_last_fault() {
         other => panic!("{other:?}"),
     }
     assert!(Cluster::new(ClusterOptions::new(Side::Source, vec!["nonsense".into()])).is_err());
+}
+
+#[tokio::test]
+async fn a_starting_broker_that_lists_no_topic_proves_no_deletion() {
+    let answer = Arc::new(Mutex::new(MetadataResponse::default()));
+    let broker = scripted(&answer).await;
+    let with_topic = |name| metadata("c", &[(1, broker.address)], name, &[1]);
+    *answer.lock().unwrap() = with_topic("t");
+    let cluster = Cluster::new(options(&[broker.address])).unwrap();
+    cluster.refresh(Topics::All).await.unwrap();
+
+    let mut starting = with_topic("t");
+    starting.topics[0].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+    starting.topics[0].partitions.clear();
+    *answer.lock().unwrap() = starting;
+    for topics in [Topics::All, Topics::Named(vec!["t".into()]), Topics::All] {
+        let error = cluster.refresh(topics).await.unwrap_err();
+        assert!(
+            error.to_string().contains("lists none of its topics"),
+            "{error}"
+        );
+    }
+    assert!(cluster.leader(&TopicPartition::new("t", 0)).is_some());
+
+    *answer.lock().unwrap() = with_topic("other");
+    let listing = cluster.refresh(Topics::All).await.unwrap();
+    assert_eq!(listing.id_of("t"), None);
+}
+
+#[tokio::test]
+async fn a_copy_gets_the_replicas_of_its_original_as_far_as_the_cluster_has_brokers() {
+    const DEFAULT_FACTOR: i16 = 2;
+    const REGISTERED_BROKERS: i16 = 4;
+    let broker = FakeBroker::start(Box::new(|asked| {
+        let request: CreateTopicsRequest =
+            asked.is::<CreateTopicsRequest>().then(|| asked.body())?;
+        let topic = &request.topics[0];
+        let result = CreatableTopicResult::default().with_name(topic.name.clone());
+        let result = match topic.replication_factor {
+            BROKER_DEFAULT => result.with_replication_factor(DEFAULT_FACTOR),
+            factor if factor <= REGISTERED_BROKERS => result.with_replication_factor(factor),
+            _ => result.with_error_code(ErrorCode::INVALID_REPLICATION_FACTOR.0),
+        };
+        let response = CreateTopicsResponse::default().with_topics(vec![result]);
+        Some(asked.answer::<CreateTopicsRequest>(&response))
+    }))
+    .await;
+    let cluster = Cluster::new(options(&[broker.address])).unwrap();
+    let controller = cluster.any(Lane::Control).await.unwrap();
+
+    for (original, expected) in [(1, BROKER_DEFAULT), (2, BROKER_DEFAULT), (3, 3), (6, 4)] {
+        let replication = Replication {
+            configured: BROKER_DEFAULT,
+            original,
+            replaced: 0,
+        };
+        let chosen =
+            choose_replication_factor(&cluster, &controller, &"t".into(), replication).await;
+        assert_eq!(chosen, expected, "{original} replicas");
+    }
 }
 
 #[tokio::test]

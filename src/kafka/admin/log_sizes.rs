@@ -1,0 +1,73 @@
+//! Reads the sizes of logs from their leaders. Must not compare them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_wire::api::log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+
+use crate::cluster::{Cluster, Lane, TopicMetadata};
+
+/// The bytes of each partition of these topics, by the `listed` leaders. Leaves out the partitions
+/// of a leader that does not respond within `time_limit`, and all partitions without `Describe` on
+/// the cluster.
+#[truemirror_host::boxed]
+pub async fn log_sizes(
+    cluster: &Cluster,
+    listed: &BTreeMap<Arc<str>, TopicMetadata>,
+    topics: &[Arc<str>],
+    time_limit: Duration,
+) -> BTreeMap<TopicPartition, i64> {
+    let mut by_leader: BTreeMap<BrokerId, BTreeMap<Arc<str>, Vec<i32>>> = BTreeMap::new();
+    for name in topics {
+        let partitions = listed.get(name).map(|topic| &topic.partitions);
+        for (index, partition) in partitions.into_iter().flatten() {
+            if let Some(leader) = partition.leader {
+                let led_topics = by_leader.entry(leader).or_default();
+                led_topics.entry(Arc::clone(name)).or_default().push(*index);
+            }
+        }
+    }
+
+    let requests = by_leader
+        .into_iter()
+        .map(|(leader, led_topics)| timeout(time_limit, sizes_at(cluster, leader, led_topics)));
+    let responses = join_all(requests).await;
+    responses
+        .into_iter()
+        .flatten()
+        .flatten()
+        .flatten()
+        .collect()
+}
+
+async fn sizes_at(
+    cluster: &Cluster,
+    leader: BrokerId,
+    led_topics: BTreeMap<Arc<str>, Vec<i32>>,
+) -> Option<Vec<(TopicPartition, i64)>> {
+    let topics = led_topics
+        .into_iter()
+        .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+    let request = DescribeLogDirsRequest {
+        topics: topics.collect(),
+    };
+
+    let connection = cluster.broker(leader, Lane::Control).await.ok()?;
+    let response = connection
+        .call(&request, cluster.options().request_timeout)
+        .await
+        .ok()?;
+
+    let mut sizes = Vec::new();
+    for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+            let partition = TopicPartition::new(&topic.name, log.partition_index);
+            sizes.push((partition, log.partition_size));
+        }
+    }
+    Some(sizes)
+}
