@@ -2,6 +2,7 @@
 //! records are written. Must not decide anything: `Draft` does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
@@ -16,7 +17,9 @@ use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
 };
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Permit;
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::stop::StopResult;
@@ -295,6 +298,54 @@ decisions! {
         for topic in &topics {
             draft.remove_note(kind.of(mirror, topic));
         }
+    }
+
+    /// Gives each topic its own note.
+    #[doc(hidden)]
+    fn set_each_note(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Note)>) -> () {
+        for (topic, note) in notes {
+            draft.set_note(mirror, &topic, note);
+        }
+    }
+
+    /// See `Draft::note_return`. Each topic has its turn and its log ends.
+    #[doc(hidden)]
+    fn note_returns(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32, LogOffsets)>) -> () {
+        for (topic, turn, log_ends) in topics {
+            draft.note_return(mirror, &topic, turn, log_ends);
+        }
+    }
+
+    /// See `Draft::narrow_permit`.
+    #[doc(hidden)]
+    fn narrow_permit(
+        draft, mirror: &Arc<str>, topic: Arc<str>, new_ends: OffsetsByPartition
+    ) -> () {
+        draft.narrow_permit(mirror, &topic, &new_ends);
+    }
+
+    /// See `Draft::end_permit`.
+    #[doc(hidden)]
+    fn end_permits(draft, mirror: &Arc<str>, permits: BTreeMap<Arc<str>, Permit>) -> () {
+        for (topic, permit) in &permits {
+            draft.end_permit(mirror, topic, permit);
+        }
+    }
+
+    /// See `Draft::note_active_from`.
+    #[doc(hidden)]
+    fn note_active_from(draft, mirror: &Arc<str>, starts: BTreeMap<Arc<str>, LogOffsets>) -> () {
+        for (topic, log_starts) in starts {
+            draft.note_active_from(mirror, &topic, log_starts);
+        }
+    }
+
+    /// See `Draft::note_expired`.
+    #[doc(hidden)]
+    fn note_expired(
+        draft, mirror: &Arc<str>, topic: Arc<str>, lost: BTreeMap<i32, Range<i64>>
+    ) -> () {
+        draft.note_expired(mirror, &topic, lost);
     }
 
     /// The current note of a topic.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::history::{Author, AuthoredTurn, History};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
@@ -59,6 +60,32 @@ impl Earlier<'_> {
         let mut turns = self.find_turns(topic, ids, 0..partitions);
         (0..partitions)
             .map(|index| self.common_records(&mut turns, topic, index))
+            .collect()
+    }
+
+    /// By partition: the offset below which the source has never had records as the active cluster.
+    /// It began as a late copy, or has lost its first records as a standby.
+    #[doc(hidden)]
+    pub fn source_began_at(
+        &self,
+        topic: &Arc<str>,
+        ids: BySide<TopicId>,
+        partitions: i32,
+    ) -> OffsetsByPartition {
+        let began_at = |index| {
+            let name = TopicPartition::of(topic, index);
+            let noted_here = self.here.first_offset(&name, ids.reversed());
+            let Some((there, _)) = self.there else {
+                return noted_here;
+            };
+
+            let active_from = there.active_from(&name, ids.source).unwrap_or(0);
+            noted_here
+                .max(there.first_offset(&name, ids.reversed()))
+                .max(active_from)
+        };
+        (0..partitions)
+            .map(|index| (index, began_at(index)))
             .collect()
     }
 

@@ -229,6 +229,22 @@ impl ReadModel {
             .collect()
     }
 
+    /// The log start of a partition when this cluster became its active cluster, if a mirror has
+    /// noted it for the topic with this id.
+    #[doc(hidden)]
+    pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
+        let shards = self.read();
+        let notes = shards.iter().flat_map(|followed| {
+            notes_about(followed.shown().notes(), NoteKind::ActiveFrom, &name.topic).into_values()
+        });
+        let log_starts = notes.filter_map(|note| note.active_from()?.of_topic(topic_id));
+
+        // A partition that is newer than the note has begun at 0.
+        log_starts
+            .map(|starts| starts.get(&name.partition).copied().unwrap_or(0))
+            .max()
+    }
+
     /// The values of [`Note::FirstEnds`], by topic.
     #[doc(hidden)]
     pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
@@ -247,7 +263,9 @@ impl ReadModel {
         self.note_values(NoteKind::Quota, mirror, Note::quota)
     }
 
-    pub(super) fn note_values<T: Clone>(
+    /// The values of the notes of one kind, by topic.
+    #[doc(hidden)]
+    pub fn note_values<T: Clone>(
         &self,
         kind: NoteKind,
         mirror: &Arc<str>,

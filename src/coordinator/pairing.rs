@@ -13,17 +13,23 @@ use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::planner::{Plan, WaitCause, plan};
 use truemirror_domain::failback::snapshot::{
-    Direction, HeldConfigs, Link, Site, Snapshot, TopicFacts,
+    Direction, HeldConfigs, Link, Log, Site, Snapshot, StateTopic, TopicFacts,
 };
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::short_id::ShortId;
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::current_offsets;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::is_for_all;
 
@@ -270,7 +276,7 @@ impl Pairing {
         }
 
         let chosen = self.here.noted_topics(NoteKind::Chosen, mirror);
-        let repairs_allowed = self.here.noted_topics(NoteKind::RepairAllowed, mirror);
+        let with_permit = self.here.noted_topics(NoteKind::RepairAllowed, mirror);
         let mut topics = BTreeMap::new();
         for name in names {
             let held_configs = if !self.may_be_released(&name) {
@@ -286,7 +292,7 @@ impl Pairing {
                 is_selected: listings.selected.contains(&name),
                 held_configs,
                 is_chosen: chosen.contains(&name),
-                is_repair_allowed: repairs_allowed.contains(&name),
+                has_permit: with_permit.contains(&name),
             };
             topics.insert(name, facts);
         }
@@ -301,7 +307,37 @@ impl Pairing {
             destination_commands: ours.commands.remove(&Scope::NewTopics),
             first_active: self.first_active,
             is_switching_all,
+            state_topics: BySide {
+                source: self
+                    .compare_state_topic(ours.other_state_topic(), listings.source.as_ref()),
+                destination: self
+                    .compare_state_topic(theirs.other_state_topic(), listings.destination.as_ref()),
+            },
         }
+    }
+
+    /// Compares the state topic that a cluster lists with the id that the other site has `noted`.
+    fn compare_state_topic(&self, noted: Option<ShortId>, listing: Option<&Listing>) -> StateTopic {
+        let Some((noted, listing)) = noted.zip(listing) else {
+            return StateTopic::Unknown;
+        };
+        match listing.log(&self.names.state_topic) {
+            Log::Unknown => StateTopic::Unknown,
+            Log::Listed { id, .. } if id.is_zero() => StateTopic::Unknown,
+            Log::Listed { id, .. } if ShortId::from(id) == noted => StateTopic::Same,
+            Log::Listed { .. } | Log::Absent => StateTopic::Replaced,
+        }
+    }
+
+    /// The id of the source's state topic in the last listing, if the source has topic ids.
+    pub fn source_state_topic(&self) -> Option<ShortId> {
+        let listings = self.last_listings();
+        let id = listings
+            .source
+            .as_ref()?
+            .log(&self.names.state_topic)
+            .id()?;
+        (!id.is_zero()).then(|| id.into())
     }
 
     pub fn link(&self) -> Link {
@@ -446,6 +482,43 @@ impl Pairing {
         })
     }
 
+    /// The log ends of these topics at the destination, with the records that no follower has yet.
+    /// Leaves out a topic unless all of its leaders respond in time.
+    pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
+        let reading = current_offsets(&self.destination, topics, OffsetKind::LogEnd);
+        let ends = timeout(TIMEOUT, Box::pin(reading)).await;
+        ends.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// The part of the present `log_ends` that the failover before this turn covers. The other site
+    /// can have seen the topic earlier, and so can the owner of a partition.
+    pub fn covered_by_failover(&self, topic: &Arc<str>, mut log_ends: LogOffsets) -> LogOffsets {
+        // A way back by hand begins only when an operator starts it, so that is the return.
+        let link = self.link();
+        let their_record = self
+            .there(link)
+            .filter(|_| link == Link::Mutual)
+            .and_then(|there| there.topic(&self.names.pair, topic));
+        let watch = their_record.and_then(|record| record.source_watch);
+        if let Some(watch) = watch.filter(|watch| log_ends.of_topic(watch.topic_id).is_some()) {
+            let written = (0..)
+                .zip(watch.partitions)
+                .filter(|(_, watched)| watched.records > 0);
+            log_ends.lower_to(written.map(|(index, watched)| (index, watched.first_offset)));
+        }
+
+        let found_equal = |index: &i32| {
+            let key = MirrorPartition::new(&self.names.mirror, topic, *index);
+            let value = self.here.partition(&key)?;
+            let is_of_this_turn =
+                value.state != PartitionState::Stopped && value.adopted_below >= 0;
+            is_of_this_turn.then_some((*index, value.adopted_below))
+        };
+        let equal_ends: Vec<_> = log_ends.offsets.keys().filter_map(found_equal).collect();
+        log_ends.lower_to(equal_ends);
+        log_ends
+    }
+
     /// The topics of the destination now; `None` if it does not say.
     pub async fn list_destination(&self) -> Option<Arc<Metadata>> {
         timeout(TIMEOUT, self.destination.refresh(Topics::All))
@@ -522,6 +595,8 @@ struct SiteRecords<'m> {
     topics: BTreeMap<Arc<str>, TopicValue>,
     commands: BTreeMap<Scope, Commands>,
     ended: BTreeSet<Arc<str>>,
+    /// The last switch, if it has stopped its topics.
+    switch: Option<Arc<SwitchValue>>,
 }
 
 impl<'m> SiteRecords<'m> {
@@ -535,7 +610,32 @@ impl<'m> SiteRecords<'m> {
             topics,
             commands: model.commands(mirror),
             ended: model.noted_topics(NoteKind::Ended, mirror),
+            switch: model.switch(mirror).filter(|switch| {
+                matches!(
+                    switch.step,
+                    SwitchStep::Stop | SwitchStep::Writable | SwitchStep::Done
+                )
+            }),
         }
+    }
+
+    fn other_state_topic(&self) -> Option<ShortId> {
+        match self
+            .model
+            .note(&NoteKind::OtherStateTopic.of_mirror(self.mirror))?
+        {
+            Note::OtherStateTopic(id) => Some(id),
+            _ => None,
+        }
+    }
+
+    fn is_in_last_switch(&self, name: &Arc<str>) -> bool {
+        // Only a failover leaves a note about its stop.
+        self.switch.as_ref().is_some_and(|switch| switch.has(name))
+            && self
+                .model
+                .note(&NoteKind::Stop.of(self.mirror, name))
+                .is_none()
     }
 
     /// The topics with a record, and those that a command of this site has named.
@@ -567,6 +667,7 @@ impl<'m> SiteRecords<'m> {
             stopped_before_deletion: stopped
                 .find(|left| left.mirror == *self.mirror)
                 .map(|left| left.destination_topic_id),
+            is_in_last_switch: self.is_in_last_switch(name),
         }
     }
 }

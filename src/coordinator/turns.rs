@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::planner::{Act, Plan, plan};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::commands::PromotionCause;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 
 use super::handle::{Handle, Unavailable};
 use super::pairing::Pairing;
@@ -145,6 +145,9 @@ impl Handle {
                 }
                 if started_by == StartedBy::Operator {
                     draft.set_note(mirror, &topic, Note::Chosen);
+                } else {
+                    // A `start` that was refused can have left a permit on the active topic.
+                    draft.remove_note(NoteKind::RepairAllowed.of(mirror, &topic));
                 }
                 started.insert(topic);
             }

@@ -9,6 +9,7 @@ pub mod error_chain;
 pub mod failback;
 pub mod failover;
 pub mod fill;
+pub mod gate;
 pub mod groups;
 pub mod memory;
 pub mod names;

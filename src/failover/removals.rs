@@ -23,6 +23,9 @@ use truemirror_wire::mirror_rpc::{MirrorRemovals, PartitionCut, RemovalQuery, To
 /// Topics that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
+/// The part of the time limit in which a pair compares logs. The rest is for an upper bound.
+const SHARE_OF_COMPARISON: f64 = 0.8;
+
 /// How long to wait for the source's state topic. Without it, whole logs are compared.
 const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -84,6 +87,7 @@ impl Previews {
         time_limit: Duration,
     ) -> Vec<TopicRemoval> {
         let deadline = Instant::now() + time_limit;
+        let compare_until = Instant::now() + time_limit.mul_f64(SHARE_OF_COMPARISON);
         let timed_out = || {
             let time_limit = humantime::format_duration(time_limit).to_string();
             Unknown::TimedOut { time_limit }
@@ -96,7 +100,7 @@ impl Previews {
             async move {
                 let finding = async {
                     let clusters = clusters.map_err(Clone::clone)?;
-                    Box::pin(self.find_removal(clusters, &name)).await
+                    Box::pin(self.find_removal(clusters, &name, compare_until)).await
                 };
                 let outcome = timeout_at(deadline, finding).await;
                 match outcome.unwrap_or_else(|_| Err(timed_out())) {
@@ -171,6 +175,7 @@ impl Previews {
         &self,
         clusters: &Clusters,
         name: &Arc<str>,
+        compare_until: Instant,
     ) -> Result<Option<Removal>, Unknown> {
         let metadata = clusters.listed.as_ref().map(|listed| &*listed.metadata);
         let Some(topics) = topics_to_compare(metadata, name)? else {
@@ -206,6 +211,7 @@ impl Previews {
             topics,
             states: &states,
             common_records: &common_records,
+            source_began_at: &earlier.source_began_at(name, topic_ids, partitions),
             compaction: &compaction,
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &record.restored_configs,
@@ -213,7 +219,20 @@ impl Previews {
 
         let takeover = self.takeover.as_ref();
         let takeover = takeover.map(|takeover| takeover.of(subject.clusters.destination.clone()));
-        match subject.preview(takeover.as_ref()).await? {
+        let previewing = subject.preview(takeover.as_ref());
+
+        // A topic whose turn comes too late may well be equal, so it gets no upper bound.
+        let has_pair = self.context.states.pairing(mirror).is_some();
+        let preview = if has_pair && Instant::now() < compare_until {
+            match timeout_at(compare_until, previewing).await {
+                Ok(preview) => preview?,
+                Err(_) => Preview::Removes(subject.upper_bound().await?),
+            }
+        } else {
+            previewing.await?
+        };
+
+        match preview {
             Preview::Removes(removal) => Ok(Some(removal)),
             Preview::Continues(_) | Preview::Differs(_) | Preview::Fails(_) => Ok(None),
         }

@@ -112,5 +112,6 @@ impl Service for MirrorService {
         describe_stops: rpc::DescribeStopsRequest => rpc::DescribeStopsResponse;
         describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
         describe_signs: rpc::DescribeSignsRequest => rpc::DescribeSignsResponse;
+        permit_repairs: rpc::PermitRepairsRequest => rpc::PermitRepairsResponse;
     }
 }

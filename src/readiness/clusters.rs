@@ -12,8 +12,10 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::describe_some_configs;
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::admin::{AdminError, Configs, describe_broker_configs};
+use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::membership::described::{DescribedMember, describe_members};
 use truemirror_kafka::network::connection::RequestError;
@@ -139,6 +141,41 @@ impl<'c> ClusterFacts<'c> {
         };
         let reading = topic_ends(self.cluster, listing, topics, OffsetKind::HighWatermark);
         timeout(self.time_limit, reading).await.unwrap_or_default()
+    }
+
+    pub(crate) fn listed_topic(&self, topic: &str) -> Option<&TopicMetadata> {
+        let listed = self.listing.as_ref()?.topics.get(topic);
+        listed.filter(|listed| !listed.partitions.is_empty())
+    }
+
+    /// The value of a numeric config of these topics. Leaves out a topic that the cluster does not
+    /// describe in time.
+    pub(crate) async fn config_numbers(
+        &self,
+        topics: &[Arc<str>],
+        key: &str,
+    ) -> BTreeMap<Arc<str>, i64> {
+        if topics.is_empty() || self.listing.is_none() {
+            return BTreeMap::new();
+        }
+
+        let reading = async {
+            let connection = self.cluster.any(Lane::Control).await.ok()?;
+            let request_timeout = self.cluster.options().request_timeout;
+            describe_some_configs(&connection, topics, &[key], request_timeout)
+                .await
+                .ok()
+        };
+        let described = timeout(self.time_limit, reading).await.ok().flatten();
+
+        let numbers = described
+            .into_iter()
+            .flatten()
+            .filter_map(|(name, configs)| {
+                let number = configs.ok()?.get(key)?.value.as_deref()?.parse().ok()?;
+                Some((name, number))
+            });
+        numbers.collect()
     }
 
     /// The settings of the authorizer; `None` if no broker shows its configs.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use truemirror_coordinator::Earlier;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::clusters::{ClusterFacts, TopicEnds};
@@ -41,10 +41,21 @@ impl MirrorView<'_> {
         // The order of the names does not depend on who asks, so both sites show the same text.
         sites.sort();
 
+        let clusters = BySide {
+            source: self.source.name,
+            destination: self.destination.name,
+        };
+        let words = in_words(&topics);
+        let cause = match planned().find_map(|topic| topic.lost_records_at) {
+            Some(side) => format!(
+                "the state topic on {} has lost its records of {words}, so the active cluster is \
+                 unknown",
+                clusters[side]
+            ),
+            None => format!("both clusters have taken over {words} without knowing of each other"),
+        };
         let text = format!(
-            "both clusters have taken over {} without knowing of each other\n\
-             both stay writable, and nothing is copied\n{}",
-            in_words(&topics),
+            "{cause}\nboth stay writable, and nothing is copied\n{}",
             sites.join("\n")
         );
         let mut clusters = [self.source, self.destination].into_iter();
@@ -78,13 +89,6 @@ impl MirrorView<'_> {
     /// The number of offsets that one cluster has behind the records that both are known to have.
     /// Control records count too, so it is an upper limit of records. `None` if an end is unknown.
     fn count_unshared_offsets(&self, site: &ClusterFacts<'_>, ends: &TopicEnds) -> Option<i64> {
-        let destination_id = self.destination.cluster.cluster_id();
-        let earlier = Earlier {
-            mirror: self.mirror,
-            here: self.states,
-            there: self.pair_states.zip(destination_id.as_ref()),
-        };
-
         let mut count = 0_i64;
         for name in self.conflicts {
             if site.listing.as_ref()?.id_of(name).is_none() {
@@ -92,12 +96,10 @@ impl MirrorView<'_> {
             }
             let ends = ends.get(name)?;
             let partitions = i32::try_from(ends.len()).ok()?;
-            let common_records = earlier.shared(
-                name,
-                self.source.topic_id(name).unwrap_or_default(),
-                self.destination.topic_id(name).unwrap_or_default(),
-                partitions,
-            );
+            let ids = self.topic_ids(name);
+            let common_records = self.ask_earlier(|earlier| {
+                earlier.shared(name, ids.source, ids.destination, partitions)
+            });
 
             for (end, common) in ends.values().zip(common_records) {
                 count = count.saturating_add(end.saturating_sub(common.below).max(0));
@@ -116,7 +118,9 @@ fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
     let time = utc_time(last.time_ms);
     match last.cause {
         PromotionCause::Switch => format!("switch at {time}"),
-        PromotionCause::Failover => format!("failover at {time}"),
+        PromotionCause::Failover | PromotionCause::NeedlessFailover => {
+            format!("failover at {time}")
+        }
         PromotionCause::Release => format!("released by hand, found at {time}"),
     }
 }

@@ -20,8 +20,8 @@ const READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the logs of some topics start and end at both clusters.
 pub(crate) struct BothLogs {
-    copies: Copies,
-    originals: Originals,
+    pub(crate) copies: Copies,
+    pub(crate) originals: Originals,
 }
 
 fn listed_partitions(facts: &ClusterFacts<'_>, topic: &Arc<str>) -> Vec<TopicPartition> {

@@ -53,6 +53,15 @@ impl MirrorView<'_> {
                 ),
                 "remove this obstacle if it lasts; the repair then goes on by itself".to_owned(),
             ),
+            (Some(Code::RepairGivenUp), _) if self.pairing.is_some() => (
+                reason.message(),
+                format!(
+                    "{step}, then look at the records and permit the repair: {}\n\
+                     or, if the applications use {destination}, make it active: {}",
+                    self.command("recover", topics),
+                    self.command("failover", topics)
+                ),
+            ),
             (Some(code), _) if code.ends_by_repair() => (
                 reason.facts.clone(),
                 format!("{step}; the repair of {destination} runs by itself"),

@@ -115,7 +115,7 @@ fn last_command_at(
 const fn kind_of(cause: PromotionCause) -> CommandKind {
     match cause {
         PromotionCause::Switch => CommandKind::Switch,
-        PromotionCause::Failover => CommandKind::Failover,
+        PromotionCause::Failover | PromotionCause::NeedlessFailover => CommandKind::Failover,
         PromotionCause::Release => CommandKind::Release,
     }
 }

@@ -78,7 +78,10 @@ impl MirrorView<'_> {
     }
 
     /// The commits of the groups that the mirror copies; `None` unless every broker responds.
-    async fn read_copied_groups(&self, facts: &ClusterFacts<'_>) -> Option<Vec<BrokerGroups>> {
+    pub(crate) async fn read_copied_groups(
+        &self,
+        facts: &ClusterFacts<'_>,
+    ) -> Option<Vec<BrokerGroups>> {
         let filter = &self.inspector.mirror.groups.filter;
         let mut reads = Vec::new();
         for broker in facts.listing.as_ref()?.brokers.keys() {

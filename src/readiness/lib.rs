@@ -9,6 +9,7 @@ mod causes;
 mod clusters;
 mod commits_ahead;
 mod conflict;
+mod deletions;
 mod failover_loss;
 mod failures;
 mod first_copy;

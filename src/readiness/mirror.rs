@@ -10,6 +10,7 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::another_source;
 
 use crate::Severity::{Note, Obstacle, Task, Wait};
@@ -201,6 +202,9 @@ impl MirrorView<'_> {
 
         let both_have_clients =
             !self.active_at_source.is_empty() && !self.active_at_destination.is_empty();
+        if both_have_clients {
+            findings.extend(self.place_of_new_topics());
+        }
         if both_have_clients && self.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
             let text = "both clusters have had clients since the first start, so quotas and \
                         configs of groups are not copied";
@@ -222,6 +226,24 @@ impl MirrorView<'_> {
         findings
     }
 
+    /// Says where new topics belong while both clusters have active topics.
+    fn place_of_new_topics(&self) -> Option<Finding> {
+        let side = match self.plan?.new_topics {
+            Direction::Source => Side::Source,
+            Direction::Destination => Side::Destination,
+            Direction::Conflict | Direction::Open => return None,
+        };
+        let default = self.cluster(side).name;
+        let other = self.cluster(side.other()).name;
+
+        let text = format!("both clusters have active topics, and new topics belong to {default}");
+        let remedy = format!(
+            "create the topic of an application on {other} only there, or switch it to {other} \
+             before the application starts"
+        );
+        Some(Finding::new(Note, Code::NewTopics, text, remedy))
+    }
+
     fn running_switch(&self) -> Option<Finding> {
         let text = self.states.switch(self.mirror)?.words()?;
         let remedy = self.await_move();
@@ -240,7 +262,10 @@ impl MirrorView<'_> {
         verdict.topics = moving.iter().map(ToString::to_string).collect();
 
         let first_ends = self.states.first_ends(self.mirror);
-        let needs_ends = |name: &&Arc<str>| depth == Depth::Lag || first_ends.contains_key(*name);
+        let needs_ends = |name: &&Arc<str>| {
+            depth == Depth::Lag
+                || first_ends.contains_key(*name)
+        };
         let topics: Vec<_> = moving.iter().filter(needs_ends).cloned().collect();
         let logs = self.read_logs(&topics).await;
         let progress = CopyProgress {
@@ -268,7 +293,12 @@ impl MirrorView<'_> {
         }
         verdict.partitions = self.count_partitions(&verdict.topics);
         let loss = self.loss(&moving, &logs).await;
-        Some(left_out.into_iter().chain([loss]).sum())
+        Some(
+            [left_out, Some(loss)]
+                .into_iter()
+                .flatten()
+                .sum(),
+        )
     }
 
     fn first_copy_finding(

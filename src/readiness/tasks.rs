@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::Pairing;
+use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 
@@ -14,6 +15,9 @@ use crate::Finding;
 use crate::Severity::Task;
 use crate::view::MirrorView;
 use crate::words::in_words;
+
+/// The most ranges of offsets that a sentence names.
+const RANGES_IN_SENTENCE: usize = 10;
 
 type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
@@ -34,6 +38,7 @@ impl MirrorView<'_> {
         findings.extend(self.commits_ahead());
         findings.extend(self.writes_after_stop(&records));
         findings.extend(self.missing_records());
+        findings.extend(self.expired_records());
         findings.extend(self.removed_fences());
         findings.extend(self.rescue_topics(&records, &acknowledged).await);
         findings
@@ -76,7 +81,10 @@ impl MirrorView<'_> {
 
     fn writes_after_stop(&self, records: &TopicRecords) -> Option<Finding> {
         let texts = records.iter().filter_map(|(name, record)| {
-            let writes = record.late_writes()?;
+            // In a conflict, the source may well be the right cluster for its producers.
+            let writes = record
+                .late_writes()
+                .filter(|_| !self.conflicts.contains(name))?;
             let text = writes.in_words(self.source.name, self.kind_of_move(name).name());
             Some((Arc::clone(name), text))
         });
@@ -91,6 +99,33 @@ impl MirrorView<'_> {
         });
         let remedy = "tell the owners of the topic";
         self.task(Code::RecordsMissing, texts.collect(), remedy)
+    }
+
+    fn expired_records(&self) -> Option<Finding> {
+        let notes = self
+            .states
+            .note_values(NoteKind::Expired, self.mirror, Note::expired);
+        let texts = notes.into_iter().map(|(name, lost)| {
+            let ranges = lost.iter().map(|(index, offsets)| {
+                format!(
+                    "{} to {} of {name}-{index}",
+                    offsets.start,
+                    offsets.end.saturating_sub(1)
+                )
+            });
+            let text = format!(
+                "{} removed the offsets {} before they were copied or rescued, so their records \
+                 are lost",
+                self.destination.name,
+                abridged(&Vec::from_iter(ranges), RANGES_IN_SENTENCE)
+            );
+            (name, text)
+        });
+        self.task(
+            Code::RecordsExpired,
+            texts.collect(),
+            "tell the owners of the topic",
+        )
     }
 
     fn removed_fences(&self) -> Option<Finding> {

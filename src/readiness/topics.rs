@@ -7,19 +7,20 @@ use std::sync::Arc;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::has_ended;
+use truemirror_kafka::cluster::Metadata;
 use truemirror_kafka::cluster::tools::quoted;
-use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::Finding;
 use crate::Severity::{Note, Obstacle, Task, Wait};
 use crate::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
+use crate::deletions::Deletion;
 use crate::view::MirrorView;
-use crate::words::{for_command, in_command, in_words};
+use crate::words::{for_command, in_words};
 
 type TopicNames = BTreeSet<Arc<str>>;
 
@@ -79,11 +80,13 @@ impl MirrorView<'_> {
         }
         moving.retain(|name| !self.source.lacks_topic(name));
 
-        let findings = problems.by_cause.into_values().map(|affected| {
-            let finding = self.topic_finding(&affected.first, &affected.topics);
-            finding.about(affected.topics)
-        });
-        (findings.chain(hidden.findings).collect(), moving)
+        let mut findings = Vec::new();
+        for affected in problems.by_cause.into_values() {
+            let finding = self.topic_finding(&affected.first, &affected.topics).await;
+            findings.push(finding.about(affected.topics));
+        }
+        findings.extend(hidden.findings);
+        (findings, moving)
     }
 
     fn apply_plan(
@@ -264,7 +267,7 @@ impl MirrorView<'_> {
         records.into_keys().collect()
     }
 
-    fn topic_finding(&self, problem: &Problem, topics: &[Arc<str>]) -> Finding {
+    async fn topic_finding(&self, problem: &Problem, topics: &[Arc<str>]) -> Finding {
         let source = self.source.name;
         let destination = self.destination.name;
         let words = in_words(topics);
@@ -289,21 +292,35 @@ impl MirrorView<'_> {
                     "{source} no longer shows the original of {words}, and {destination} still \
                      has the copy"
                 );
-                let remedy = format!(
-                    "if the original was deleted and nobody needs its records, delete the copy: {}",
-                    delete_command(self.destination.cluster, topics)
-                );
-                Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy)
+                let deletion = self.deletion(Side::Destination, topics).await;
+                let remedy = match &deletion {
+                    Deletion::Harmless { command } => {
+                        format!("the copy has no record of its own, so delete it: {command}")
+                    }
+                    Deletion::Destroys { records } => format!(
+                        "{}. To go on with them there: {}\n\
+                         if the original was deleted on purpose and nobody needs its records, \
+                         delete the topic on {destination} too",
+                        Deletion::words_of_loss(*records, destination),
+                        self.command("failover", topics)
+                    ),
+                };
+                deletion.marking(Finding::new(
+                    Obstacle,
+                    Code::SourceTopicDeleted,
+                    text,
+                    remedy,
+                ))
             }
             UnreadyCause::OnlyCopy => {
                 let text =
                     format!("{source} has {words}, which somebody has deleted at {destination}");
-                self.start_or_delete(text, topics)
+                self.start_or_delete(text, topics).await
             }
             UnreadyCause::OnlyAtStandby => {
                 let text =
                     format!("only {source} has {words}, and no command has sent its clients there");
-                self.start_or_delete(text, topics)
+                self.start_or_delete(text, topics).await
             }
             UnreadyCause::Ended => {
                 let text = format!("both clusters have lost or replaced {words}");
@@ -313,12 +330,29 @@ impl MirrorView<'_> {
             }
             UnreadyCause::TooManyPartitions => {
                 let text = format!("{destination} has more partitions of {words} than {source}");
+                let deletion = self.deletion(Side::Destination, topics).await;
+                let alternative = match &deletion {
+                    Deletion::Harmless { command } => {
+                        format!(
+                            "or, if no client uses the copy at {destination}, delete it: {command}"
+                        )
+                    }
+                    Deletion::Destroys { records } => format!(
+                        "keep the topic: {}. Once the partitions match, status names the steps \
+                         that bring these records to {source}",
+                        Deletion::words_of_loss(*records, destination)
+                    ),
+                };
                 let remedy = format!(
-                    "add the partitions at {source}\n\
-                     or, if no client uses the copy at {destination}, delete it: {}",
-                    delete_command(self.destination.cluster, topics)
+                    "add the partitions at {source}:\n{}\n{alternative}",
+                    self.commands_that_add_partitions(topics).join("\n")
                 );
-                Finding::new(Obstacle, Code::TooManyPartitions, text, remedy)
+                deletion.marking(Finding::new(
+                    Obstacle,
+                    Code::TooManyPartitions,
+                    text,
+                    remedy,
+                ))
             }
             UnreadyCause::Paused => {
                 let verb = if topics.len() == 1 { "is" } else { "are" };
@@ -339,23 +373,43 @@ impl MirrorView<'_> {
     }
 
     /// The task for topics that only the source has, although it is not known to be active.
-    fn start_or_delete(&self, text: String, topics: &[Arc<str>]) -> Finding {
+    async fn start_or_delete(&self, text: String, topics: &[Arc<str>]) -> Finding {
         let start = match self.pairing {
             Some(pairing) => pairing.start_step(self.mirror, for_command(topics)),
             None => format!("run {}", self.command("start", topics)),
         };
-        let remedy = format!(
-            "if clients use {}, {start}\nelse delete it: {}",
-            self.source.name,
-            delete_command(self.source.cluster, topics)
-        );
-        Finding::new(Task, Code::Undecided, text, remedy)
-    }
-}
 
-fn delete_command(cluster: &Cluster, topics: &[Arc<str>]) -> String {
-    // The tool takes a regular expression.
-    let pattern = quoted(&in_command(topics).replace('.', "[.]").replace(',', "|"));
-    let tool = cluster.tools().command("kafka-topics.sh");
-    format!("{tool} --delete --topic {pattern}")
+        let source = self.source.name;
+        let destination = self.destination.name;
+        let deletion = self.deletion(Side::Source, topics).await;
+        let remedy = match &deletion {
+            Deletion::Harmless { command } => {
+                format!("if clients use {source}, {start}\nelse delete it: {command}")
+            }
+            Deletion::Destroys { records } => format!(
+                "{}. To copy them to {destination}, {start}\n\
+                 then, if the applications belong on {destination}, move the topic there: {}\n\
+                 if the topic was deleted on purpose and nobody needs its records, delete it on \
+                 {source} too",
+                Deletion::words_of_loss(*records, source),
+                self.command("switch", topics)
+            ),
+        };
+        deletion.marking(Finding::new(Task, Code::Undecided, text, remedy))
+    }
+
+    /// The commands that give topics at the source as many partitions as the destination has.
+    fn commands_that_add_partitions(&self, topics: &[Arc<str>]) -> Vec<String> {
+        let tools = self.source.cluster.tools();
+        let tool = tools.command("kafka-topics.sh");
+
+        let commands = for_command(topics).iter().filter_map(|name| {
+            let partitions = self.destination.listed_topic(name)?.partitions.len();
+            let topic = quoted(&tools.topic(name).replace('.', "[.]"));
+            Some(format!(
+                "{tool} --alter --topic {topic} --partitions {partitions}"
+            ))
+        });
+        commands.collect()
+    }
 }

@@ -53,6 +53,9 @@ pub struct Finding {
     /// A task that a switch does again itself. The switch ends only if that succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retried_by_switch: bool,
+    /// The remedy deletes a topic. That is safe only until the applications move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub advises_deletion: bool,
 }
 
 impl Finding {
@@ -70,6 +73,7 @@ impl Finding {
             remedy: remedy.into(),
             grantee: None,
             is_retried_by_switch: false,
+            advises_deletion: false,
         }
     }
 
@@ -108,8 +112,9 @@ impl Finding {
 
     /// True if the count of the copied topics can be below the loss.
     pub fn leaves_loss_unknown(&self) -> bool {
-        const CODES: [Code; 3] = [
+        const CODES: [Code; 4] = [
             Code::StatesUnread,
+            Code::StandbyStartsLate,
             Code::OtherSourceCluster,
             Code::PrefixChanged,
         ];

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_coordinator::Earlier;
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::types::TopicId;
 
 use crate::Inspector;
 use crate::clusters::ClusterFacts;
@@ -44,6 +47,31 @@ impl MirrorView<'_> {
     pub(crate) fn leads(&self) -> bool {
         let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
+    }
+
+    /// Asks both state topics what earlier mirrors did.
+    pub(crate) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
+        let destination_id = self.destination.cluster.cluster_id();
+        ask(&Earlier {
+            mirror: self.mirror,
+            here: self.states,
+            there: self.pair_states.zip(destination_id.as_ref()),
+        })
+    }
+
+    pub(crate) const fn cluster(&self, side: Side) -> &ClusterFacts<'_> {
+        match side {
+            Side::Source => self.source,
+            Side::Destination => self.destination,
+        }
+    }
+
+    /// The ids of a topic in the listings; zero where a cluster does not list it.
+    pub(crate) fn topic_ids(&self, topic: &str) -> BySide<TopicId> {
+        BySide {
+            source: self.source.topic_id(topic).unwrap_or_default(),
+            destination: self.destination.topic_id(topic).unwrap_or_default(),
+        }
     }
 
     /// The command line that shows the partitions of the mirror. For a pair, `describe` finds the

@@ -1,6 +1,7 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_rescue::Rescue;
 
 use super::needs::Extent;
@@ -68,20 +69,31 @@ impl Subject<'_> {
             }
         };
 
-        // A rescue that only counts writes no timestamp, so its clock is a constant.
-        let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
-        let mut only_at_destination = 0_u64;
-        for (index, from) in rescue_starts {
-            let counted = Box::pin(rescue.save_partition(*index, *from)).await;
-            let records = counted.map_err(Unknown::of)?;
-            only_at_destination = only_at_destination.saturating_add(records);
-        }
-
+        let nothing_covered = OffsetsByPartition::new();
         Ok(Amount {
             records: tally.records,
             is_exact: !tally.has_unread_offsets,
-            only_at_destination,
+            only_at_destination: self.own_records(rescue_starts, &nothing_covered).await?,
         })
+    }
+
+    /// Counts the records that only the destination has. Each partition in `rescue_starts` counts
+    /// from that offset on, but not below its end in `covered`.
+    pub async fn own_records(
+        &self,
+        rescue_starts: &[(i32, i64)],
+        covered: &OffsetsByPartition,
+    ) -> Result<u64, Unknown> {
+        // A rescue that only counts writes no timestamp, so its clock is a constant.
+        let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
+
+        let mut records = 0_u64;
+        for (index, start) in rescue_starts {
+            let from = covered.get(index).map_or(*start, |end| *end.max(start));
+            let counted = Box::pin(rescue.save_partition(*index, from)).await;
+            records = records.saturating_add(counted.map_err(Unknown::of)?);
+        }
+        Ok(records)
     }
 
     async fn count_whole_topic(&self) -> Result<Tally, Unknown> {

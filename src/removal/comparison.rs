@@ -1,9 +1,14 @@
 //! Compares both logs of a topic's partitions now. Must not compare in another way than the owner
 //! of a partition does.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use futures::{StreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::failback::transactions::RecordedFailure;
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
@@ -28,6 +33,14 @@ pub enum Verdict {
     Unknown(String),
     /// The logs of a partition differ. `on_divergence` decides what follows.
     Differs(String),
+}
+
+/// The offsets from which a rescue reads before these tails are removed.
+pub fn rescue_starts_of(surpluses: &[(i32, Surplus)]) -> Vec<(i32, i64)> {
+    let starts = surpluses
+        .iter()
+        .map(|(index, tail)| (*index, tail.own_from));
+    starts.collect()
 }
 
 impl Subject<'_> {
@@ -88,11 +101,20 @@ impl Subject<'_> {
     /// By partition: the tail of its log that only the destination has. Leaves out partitions
     /// without such a tail.
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
+        let own_beginnings = self.own_beginnings().await?;
+
         let mut surpluses = Vec::new();
         for index in partitions {
             let logs = self.both_logs(index);
             let surplus = Box::pin(logs.surplus(self.earlier_copy(index))).await;
-            if let Some(surplus) = surplus.map_err(Unknown::of)? {
+            if let Some(mut surplus) = surplus.map_err(Unknown::of)? {
+                // A copy that ends below the start of its source gets a gap, whose removal takes
+                // all earlier records along.
+                if let Some(own) = own_beginnings.get(&index)
+                    && surplus.from < own.end
+                {
+                    surplus.own_from = surplus.own_from.min(own.start);
+                }
                 surpluses.push((index, surplus));
             }
         }
@@ -102,13 +124,45 @@ impl Subject<'_> {
     /// By partition: the first offset at which the destination can have a record that the source
     /// never had. A rescue reads from there.
     pub async fn rescue_starts(&self) -> Result<Vec<(i32, i64)>, Unknown> {
+        let own_beginnings = self.own_beginnings().await?;
+
         let mut offsets = Vec::new();
         for index in self.common_partitions() {
-            let logs = self.both_logs(index);
-            let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
-            offsets.push((index, offset.map_err(Unknown::of)?));
+            let offset = if let Some(own) = own_beginnings.get(&index) {
+                own.start
+            } else {
+                let logs = self.both_logs(index);
+                let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
+                offset.map_err(Unknown::of)?
+            };
+            offsets.push((index, offset));
         }
         Ok(offsets)
+    }
+
+    /// By partition: the first offsets of the destination, if the source lacks them without having
+    /// removed them as the active cluster.
+    async fn own_beginnings(&self) -> Result<BTreeMap<i32, Range<i64>>, Unknown> {
+        let mut beginnings = BTreeMap::new();
+        if self.source_began_at.values().all(|offset| *offset == 0) {
+            return Ok(beginnings);
+        }
+
+        let copies = self.ends(Side::Destination).await?;
+        let originals = self.ends(Side::Source).await?;
+        for (index, began_at) in self.source_began_at {
+            let Some((copy, original)) = copies.get(index).zip(originals.get(index)) else {
+                continue;
+            };
+            let trim = Destruction::LogStart {
+                source_start: original.log_start,
+                kept_below: *began_at,
+            };
+            if copy.log_start < original.log_start && trim.clearance().is_none() {
+                beginnings.insert(*index, copy.log_start..original.log_start);
+            }
+        }
+        Ok(beginnings)
     }
 
     /// The cuts that remove these tails.

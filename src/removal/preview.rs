@@ -2,12 +2,13 @@
 
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::reasons::with_command;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_takeover::{Takeover, TakeoverError};
-use truemirror_verify::Surplus;
+use truemirror_verify::{Ends, Surplus};
 
 use super::amount::Amount;
-use super::comparison::Verdict;
+use super::comparison::{Verdict, rescue_starts_of};
 use super::needs::Extent;
 use super::obstacle::Obstacle;
 use super::subject::Subject;
@@ -34,6 +35,8 @@ pub struct Removal {
     pub reason: String,
     /// By partition: the tail that is removed. Empty if the topic is deleted.
     pub cuts: Vec<(i32, Surplus)>,
+    /// The partitions that a rescue would read, each with its first offset.
+    pub rescue_starts: Vec<(i32, i64)>,
     pub amount: Amount,
     /// Nothing is removed while there are any.
     pub obstacles: Vec<Obstacle>,
@@ -96,6 +99,52 @@ impl Subject<'_> {
         Ok(preview)
     }
 
+    /// The most that a repair could remove, by the offsets of the destination alone. A topic that
+    /// is too large for [`Self::preview`] could otherwise never get a permit.
+    pub async fn upper_bound(&self) -> Result<Removal, Unknown> {
+        let logs = self.ends(Side::Destination).await?;
+        // Without the source, the operator could not tell a large topic from a dead cluster.
+        self.ends(Side::Source).await?;
+
+        let whole_log = |log: &Ends| Surplus {
+            from: log.log_start,
+            end: log.high_watermark,
+            records: log
+                .high_watermark
+                .saturating_sub(log.log_start)
+                .try_into()
+                .unwrap_or(0),
+            own_from: log.log_start,
+            is_cleaned: false,
+        };
+        let mut cuts: Vec<_> = logs
+            .iter()
+            .map(|(index, log)| (*index, whole_log(log)))
+            .collect();
+        let rescue_starts = rescue_starts_of(&cuts);
+        let records = cuts
+            .iter()
+            .map(|(_, cut)| cut.records)
+            .fold(0, u64::saturating_add);
+        if self.settings.on_divergence != OnDivergence::Truncate {
+            cuts.clear();
+        }
+
+        Ok(Removal {
+            reason: "the comparison takes too long, so these numbers are upper limits; truemirror \
+                     plan compares without a time limit"
+                .to_owned(),
+            cuts,
+            rescue_starts,
+            amount: Amount {
+                records,
+                is_exact: false,
+                only_at_destination: records,
+            },
+            obstacles: Vec::new(),
+        })
+    }
+
     async fn preview_recreation(&self, reason: String) -> Result<Preview, Unknown> {
         let obstacles = self.obstacles(Extent::Topic).await?;
         let rescue_starts = self.rescue_starts().await?;
@@ -104,6 +153,7 @@ impl Subject<'_> {
         Ok(Preview::Removes(Removal {
             reason,
             cuts: Vec::new(),
+            rescue_starts,
             amount,
             obstacles,
         }))
@@ -123,15 +173,13 @@ impl Subject<'_> {
         let mut obstacles = self.obstacles(Extent::Ends(&cuts)).await?;
         obstacles.extend(self.takeover_obstacle(takeover, &cuts).await);
 
-        let rescue_starts: Vec<_> = cuts
-            .iter()
-            .map(|(index, cut)| (*index, cut.own_from))
-            .collect();
+        let rescue_starts = rescue_starts_of(&cuts);
         let amount = self.amount(Extent::Ends(&cuts), &rescue_starts).await?;
 
         Ok(Preview::Removes(Removal {
             reason,
             cuts,
+            rescue_starts,
             amount,
             obstacles,
         }))

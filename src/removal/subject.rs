@@ -12,10 +12,13 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::topics::desired::ConfigChange;
+use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::records::isolation::IsolationLevel;
@@ -67,6 +70,8 @@ pub struct Subject<'a> {
     pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
     pub common_records: &'a [CommonRecords],
+    /// By partition: the source has never had the records below this offset as the active cluster.
+    pub source_began_at: &'a OffsetsByPartition,
     /// The notes that explain the holes of a topic that is not compacted any more.
     pub compaction: &'a CompactionNotes,
     /// The recorded values that `stop` sets back.

@@ -189,7 +189,7 @@ impl<S: Service> Dispatch<S> {
 
         let (is_allowed, role) = if R::API_KEY == WriteMirrorStatesRequest::API_KEY {
             (roles.may_write_states(), "peer")
-        } else if request.change().is_some() {
+        } else if request.change().is_some() || R::API_KEY == PermitRepairsRequest::API_KEY {
             (roles.may_change(), "operator")
         } else {
             (roles.may_look(), "observer")
@@ -279,7 +279,7 @@ mod tests {
             keys,
             [
                 18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000, 10001, 10002, 10003,
-                10004, 10005, 10006
+                10004, 10005, 10006, 10007
             ]
         );
         for range in offered {

@@ -22,6 +22,7 @@ use truemirror_wire::mirror_rpc::{
     StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
     WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
+use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse};
 
 use super::call_error::{CallError, topic_response};
 use super::describe::desired_state_of_mirror;
@@ -93,6 +94,12 @@ impl Service for MirrorService {
             Some(signs) => DescribeSignsResponse::of(signs.await),
             None => DescribeSignsResponse::default(),
         }
+    }
+
+    async fn permit_repairs(&self, request: PermitRepairsRequest) -> PermitRepairsResponse {
+        self.permit(request)
+            .await
+            .unwrap_or_else(CallError::into_response)
     }
 
     async fn pause_mirror_topics(

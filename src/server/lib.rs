@@ -22,6 +22,7 @@ mod handlers;
 mod login;
 mod mirror_service;
 mod paired_start;
+mod permits;
 mod recover;
 mod service;
 mod start;

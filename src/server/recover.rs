@@ -1,5 +1,5 @@
-//! Handles `recover`: retries FAILED partitions, allows a repair that waits for an operator, and
-//! acknowledges tasks.
+//! Handles `recover`: retries FAILED partitions and acknowledges tasks. For a mirror without a pair
+//! it also allows a repair that waits for an operator; a pair gets its permits from `permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Permit;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
@@ -81,9 +82,12 @@ impl MirrorService {
         }
 
         if !request.dry_run {
+            let has_pair = model
+                .mirror(&mirror)
+                .is_some_and(|record| record.pair.is_some());
             let given_up: BTreeSet<_> = failed
                 .iter()
-                .filter(|(_, value)| is_repair_given_up(value))
+                .filter(|(_, value)| !has_pair && is_repair_given_up(value))
                 .map(|(key, _)| Arc::clone(&key.partition.topic))
                 .collect();
 
@@ -120,8 +124,8 @@ impl MirrorService {
     }
 
     /// What an operator must still acknowledge about the topic: writes to the source after the
-    /// stop, a rescue topic, a write fence that somebody has removed, an incomplete copy, or the
-    /// shortfall of a stop.
+    /// stop, a rescue topic, a write fence that somebody has removed, an incomplete copy, the
+    /// shortfall of a stop, or records that have expired since.
     fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
@@ -134,16 +138,16 @@ impl MirrorService {
 
         let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
         let is_incomplete = is_stopped && model.never_copied(mirror, topic) > 0;
-        let is_fence_removed = model
-            .note(&NoteKind::FenceRemoved.of(mirror, topic))
-            .is_some();
+        let has_noted_task = [NoteKind::FenceRemoved, NoteKind::Expired]
+            .into_iter()
+            .any(|kind| model.note(&kind.of(mirror, topic)).is_some());
         let stop = model.note(&NoteKind::Stop.of(mirror, topic));
         let falls_short = stop
             .as_ref()
             .and_then(Note::stop)
             .is_some_and(StopNote::falls_short);
 
-        (is_rescue_topic(topic) || is_fence_removed || is_incomplete || falls_short)
+        (is_rescue_topic(topic) || has_noted_task || is_incomplete || falls_short)
             .then_some(TopicRemark::AcknowledgesTask)
     }
 
@@ -177,9 +181,11 @@ impl MirrorService {
             });
         }
 
-        let allowing =
-            self.states
-                .set_notes(mirror, given_up.into_iter().collect(), Note::RepairAllowed);
+        let allowing = self.states.set_notes(
+            mirror,
+            given_up.into_iter().collect(),
+            Note::RepairAllowed(Permit::default()),
+        );
         allowing.await?;
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }

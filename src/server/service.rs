@@ -15,6 +15,7 @@ use truemirror_wire::mirror_rpc::{
     StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
     WriteMirrorStatesResponse,
 };
+use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse};
 
 /// Declares the trait, and the list of all calls, in one place.
 macro_rules! services {
@@ -86,6 +87,7 @@ services! {
         describe_stops: DescribeStopsRequest => DescribeStopsResponse;
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
         describe_signs: DescribeSignsRequest => DescribeSignsResponse;
+        permit_repairs: PermitRepairsRequest => PermitRepairsResponse;
     }
 }
 

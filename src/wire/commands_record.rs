@@ -41,7 +41,8 @@ mod fields {
             topic_id: TopicId [0..],
             /// The time of the own command; -1 at the standby.
             time_ms: i64 [0..],
-            /// 0: failover, 1: switch, 2: release by hand.
+            /// 0: failover, 1: switch, 2: release by hand, 3: needless failover. Version 0.4.0
+            /// reads 3 as a failover.
             cause: i8 [0..],
             /// -1 if it is not known.
             later_turn: i32 [0..],
@@ -102,6 +103,7 @@ fn to_fields(commands: &Commands) -> CommandsFields {
             None | Some(PromotionCause::Failover) => 0,
             Some(PromotionCause::Switch) => 1,
             Some(PromotionCause::Release) => 2,
+            Some(PromotionCause::NeedlessFailover) => 3,
         },
         later_turn: own.and_then(|own| own.later_turn).unwrap_or(NO_TURN),
         seen_ms: commands.seen_ms.unwrap_or(NO_TIME),
@@ -116,6 +118,7 @@ fn from_fields(fields: &CommandsFields) -> Commands {
         cause: match fields.cause {
             1 => PromotionCause::Switch,
             2 => PromotionCause::Release,
+            3 => PromotionCause::NeedlessFailover,
             _ => PromotionCause::Failover,
         },
         later_turn: Some(fields.later_turn).filter(|turn| *turn >= 0),

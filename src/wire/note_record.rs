@@ -12,6 +12,11 @@
 //! | old ends | offsets, and a short topic id at partition -1 |
 //! | a beginning | its start at partition 0, as a timestamp of ListOffsets |
 //! | a quota | the bits of the float at partition 0 |
+//! | log starts | offsets, and a short topic id at partition -1 |
+//! | a permit | the same, and 1 at partition -2 if a failover has given it |
+//! | a raised limit | the same, and the original and the raised limit at the partitions -2 and -3 |
+//! | expired offsets | the first offset at each partition p, and the end at partition -1 - p |
+//! | excess bytes, replicas, the id of a state topic | the number at partition 0 |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +27,12 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
+use truemirror_domain::state_topic::permit::{Grantor, Permit};
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::short_id::ShortId;
+use truemirror_domain::state_topic::size_limit::RaisedLimit;
 use truemirror_domain::state_topic::values::{
     GroupKey, GroupValue, StateKey, StateRecord, StateValue,
 };
@@ -41,10 +49,15 @@ type Numbers = BTreeMap<i32, i64>;
 
 const FIRST_ID_PLACE: i32 = -1;
 const SECOND_ID_PLACE: i32 = -2;
-const QUOTA_PLACE: i32 = 0;
-const START_PLACE: i32 = 0;
+const GRANTOR_PLACE: i32 = -2;
+const ORIGINAL_LIMIT_PLACE: i32 = -2;
+const RAISED_LIMIT_PLACE: i32 = -3;
+/// The place of the number in a note that has only one.
+const ONLY_PLACE: i32 = 0;
 
-const KINDS: [NoteKind; 15] = [
+const GIVEN_BY_FAILOVER: i64 = 1;
+
+const KINDS: [NoteKind; 22] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -60,6 +73,13 @@ const KINDS: [NoteKind; 15] = [
     NoteKind::Stop,
     NoteKind::Selection,
     NoteKind::CommitsAhead,
+    NoteKind::Returned,
+    NoteKind::ActiveFrom,
+    NoteKind::Expired,
+    NoteKind::ExcessBytes,
+    NoteKind::LimitRaised,
+    NoteKind::Replicas,
+    NoteKind::OtherStateTopic,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -79,6 +99,13 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Stop => 70,
         NoteKind::Selection => 71,
         NoteKind::CommitsAhead => 72,
+        NoteKind::Returned => 38,
+        NoteKind::ActiveFrom => 39,
+        NoteKind::Expired => 73,
+        NoteKind::ExcessBytes => 74,
+        NoteKind::LimitRaised => 75,
+        NoteKind::Replicas => 76,
+        NoteKind::OtherStateTopic => 77,
     }
 }
 
@@ -166,28 +193,45 @@ fn pack(note: &Note) -> Option<Numbers> {
     Some(match note {
         Note::Stop(_) | Note::Selection(_) => return None,
         Note::Ended
-        | Note::RepairAllowed
+        | Note::Returned
         | Note::FenceRemoved
         | Note::Acknowledged
         | Note::Chosen
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
-        Note::OldEnds(OldEnds { original, ends }) => {
-            let mut numbers = ends.clone();
-            numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(original.0));
-            numbers
-        }
+        Note::OldEnds(OldEnds { original, ends }) => with_id(ends, *original),
         Note::Began(start) => {
             let timestamp = match start {
                 Start::Earliest => EARLIEST,
                 Start::Latest => LATEST,
                 Start::Time(time) => *time,
             };
-            [(START_PLACE, timestamp)].into()
+            [(ONLY_PLACE, timestamp)].into()
         }
         Note::Compacted(Compaction { ids, ends }) => with_ids(ends, ids.source, ids.destination),
-        Note::Quota(value) => [(QUOTA_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
+        Note::Quota(value) => [(ONLY_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
+        Note::RepairAllowed(Permit { grantor, log_ends }) => {
+            let mut numbers = with_id(&log_ends.offsets, log_ends.topic);
+            if *grantor == Grantor::Failover {
+                numbers.insert(GRANTOR_PLACE, GIVEN_BY_FAILOVER);
+            }
+            numbers
+        }
+        Note::ActiveFrom(log_starts) => with_id(&log_starts.offsets, log_starts.topic),
+        Note::LimitRaised(limit) => {
+            let mut numbers = with_id(&limit.log_ends.offsets, limit.log_ends.topic);
+            numbers.insert(ORIGINAL_LIMIT_PLACE, limit.original);
+            numbers.insert(RAISED_LIMIT_PLACE, limit.raised);
+            numbers
+        }
+        Note::Expired(ranges) => ranges
+            .iter()
+            .flat_map(|(index, range)| [(*index, range.start), (end_place(*index), range.end)])
+            .collect(),
+        Note::ExcessBytes(bytes) => [(ONLY_PLACE, *bytes)].into(),
+        Note::Replicas(factor) => [(ONLY_PLACE, i64::from(*factor))].into(),
+        Note::OtherStateTopic(id) => [(ONLY_PLACE, i64::from_be_bytes(id.0))].into(),
     })
 }
 
@@ -197,7 +241,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
     Some(match kind {
         NoteKind::Stop | NoteKind::Selection => return None,
         NoteKind::Ended => Note::Ended,
-        NoteKind::RepairAllowed => Note::RepairAllowed,
+        NoteKind::Returned => Note::Returned,
         NoteKind::FenceRemoved => Note::FenceRemoved,
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
@@ -213,7 +257,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
             original: ShortId(take(FIRST_ID_PLACE)),
             ends: numbers,
         }),
-        NoteKind::Began => Note::Began(match i64::from_be_bytes(take(START_PLACE)) {
+        NoteKind::Began => Note::Began(match i64::from_be_bytes(take(ONLY_PLACE)) {
             EARLIEST => Start::Earliest,
             LATEST => Start::Latest,
             time => Start::Time(time),
@@ -225,13 +269,54 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
             },
             ends: numbers,
         }),
-        NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(QUOTA_PLACE)))),
+        NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(ONLY_PLACE)))),
+        NoteKind::RepairAllowed => Note::RepairAllowed(Permit {
+            grantor: match i64::from_be_bytes(take(GRANTOR_PLACE)) {
+                GIVEN_BY_FAILOVER => Grantor::Failover,
+                _ => Grantor::Operator,
+            },
+            log_ends: log_offsets(numbers),
+        }),
+        NoteKind::ActiveFrom => Note::ActiveFrom(log_offsets(numbers)),
+        NoteKind::LimitRaised => Note::LimitRaised(RaisedLimit {
+            original: i64::from_be_bytes(take(ORIGINAL_LIMIT_PLACE)),
+            raised: i64::from_be_bytes(take(RAISED_LIMIT_PLACE)),
+            log_ends: log_offsets(numbers),
+        }),
+        NoteKind::Expired => {
+            let ranges = numbers.range(0..).filter_map(|(index, first)| {
+                let end = numbers.get(&end_place(*index))?;
+                Some((*index, *first..*end))
+            });
+            Note::Expired(ranges.collect())
+        }
+        NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_PLACE))),
+        NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_PLACE)).try_into().ok()?),
+        NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_PLACE))),
     })
 }
 
-fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
+/// The place of the end of a range that begins at the place `partition`.
+const fn end_place(partition: i32) -> i32 {
+    (-1_i32).saturating_sub(partition)
+}
+
+fn log_offsets(mut numbers: Numbers) -> LogOffsets {
+    let topic = numbers.remove(&FIRST_ID_PLACE).unwrap_or(0);
+    LogOffsets {
+        topic: ShortId(topic.to_be_bytes()),
+        offsets: numbers,
+    }
+}
+
+fn with_id(offsets: &Numbers, id: ShortId) -> Numbers {
     let mut numbers = offsets.clone();
-    numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(first.0));
+    numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(id.0));
+    numbers
+}
+
+fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
+    let mut numbers = with_id(offsets, first);
     numbers.insert(SECOND_ID_PLACE, i64::from_be_bytes(second.0));
     numbers
 }
@@ -265,13 +350,49 @@ mod tests {
             ends: ends.clone(),
         };
         let ends_and_ids = Numbers::from([(-2, 2), (-1, 1), (2, 7)]);
+        let log_offsets = LogOffsets::new(source, ends.clone());
+        let permit = |grantor| {
+            Note::RepairAllowed(Permit {
+                grantor,
+                log_ends: log_offsets.clone(),
+            })
+        };
+        let raised = RaisedLimit {
+            original: 10,
+            raised: 12,
+            log_ends: log_offsets.clone(),
+        };
 
         vec![
             (Note::Ended, 30, [].into()),
             (Note::FirstEnds(ends.clone()), 31, ends.clone()),
             (Note::Repaired(ends.clone()), 32, ends),
             (Note::Repaired([].into()), 32, [].into()),
-            (Note::RepairAllowed, 33, [].into()),
+            (permit(Grantor::Operator), 33, [(-1, 1), (2, 7)].into()),
+            (
+                permit(Grantor::Failover),
+                33,
+                [(-2, 1), (-1, 1), (2, 7)].into(),
+            ),
+            (Note::Returned, 38, [].into()),
+            (
+                Note::ActiveFrom(log_offsets.clone()),
+                39,
+                [(-1, 1), (2, 7)].into(),
+            ),
+            (
+                Note::Expired([(0, 4..6), (2, 5..7)].into()),
+                73,
+                [(-3, 7), (-1, 6), (0, 4), (2, 5)].into(),
+            ),
+            (Note::ExcessBytes(9), 74, [(0, 9)].into()),
+            (
+                Note::LimitRaised(raised),
+                75,
+                [(-3, 12), (-2, 10), (-1, 1), (2, 7)].into(),
+            ),
+            (Note::Replicas(3), 76, [(0, 3)].into()),
+            (Note::OtherStateTopic(source.into()), 77, [(0, 1)].into()),
             (Note::FenceRemoved, 34, [].into()),
             (Note::Acknowledged, 35, [].into()),
             (Note::LateStart(late_start), 36, ends_and_ids.clone()),
@@ -325,6 +446,13 @@ mod tests {
         for (note, _, numbers) in examples() {
             assert_eq!(pack(&note), Some(numbers), "{note:?}");
         }
+    }
+
+    #[test]
+    fn the_flag_of_a_released_recover_loads_as_a_permit_that_covers_no_record() {
+        let loaded = unpack(NoteKind::RepairAllowed, Numbers::new());
+
+        assert_eq!(loaded, Some(Note::RepairAllowed(Permit::default())));
     }
 
     #[test]

@@ -106,6 +106,7 @@ untranslated! {
     mirror_rpc::DescribeStopsRequest,
     mirror_rpc::ListClusterMirrorsRequest,
     mirror_rpc::PauseMirrorTopicsRequest,
+    mirror_rpc::PermitRepairsRequest,
     mirror_rpc::ReadMirrorStatesRequest,
     mirror_rpc::RecoverMirrorTopicsRequest,
     mirror_rpc::ReportCommandRequest,

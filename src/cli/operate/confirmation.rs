@@ -10,7 +10,7 @@ use super::arguments::RemovalFlags;
 use super::change::{Change, Outcome, TopicCommand};
 use super::console::{confirm, print};
 use super::json;
-use super::removals::{Previewer, removal_text};
+use super::removals::{Previewer, Wording, removal_text};
 use super::server::OperateError;
 
 impl TopicCommand<'_> {
@@ -44,7 +44,8 @@ impl TopicCommand<'_> {
     }
 
     /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a
-    /// terminal. Scripts need no confirmation. Sends no dry run if the mirror removes nothing.
+    /// terminal. Scripts need no confirmation. In a pair it then permits the repairs that it has
+    /// shown. Sends no dry run if the mirror removes nothing.
     async fn confirm_removals(
         &self,
         topics: &[Arc<str>],
@@ -64,9 +65,22 @@ impl TopicCommand<'_> {
             .filter(|topic| topic.error_code.is_none());
         let accepted: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
 
+        // The ends come before the preview, so a permit covers only records that it has shown. An
+        // observer may make a dry run, but may not ask for permits.
+        let log_ends = if self.dry_run {
+            None
+        } else {
+            previewer.log_ends(&accepted).await?
+        };
         let removals = previewer.removals(&accepted).await;
+
         let names = self.clusters.names();
-        let mut text = removal_text(&removals, names, self.dry_run);
+        let wording = Wording {
+            names,
+            dry_run: self.dry_run,
+            needs_permits: log_ends.is_some(),
+        };
+        let mut text = removal_text(&removals, wording);
         if !text.is_empty() && self.clusters.is_pair() {
             text.push_str(&format!(
                 "For these topics, {} stays active, and {} is repaired as its standby.\n",
@@ -82,6 +96,10 @@ impl TopicCommand<'_> {
             ))?;
         } else if !flags.json {
             print(&text)?;
+        }
+
+        if let Some(log_ends) = log_ends {
+            previewer.permit(log_ends, &removals).await?;
         }
         Ok(removals)
     }

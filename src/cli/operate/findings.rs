@@ -113,12 +113,16 @@ impl StopVerdict {
         findings.retain(|finding| {
             finding.is(Code::IncompleteCopy)
                 || finding.is(Code::LateStart)
+                || finding.is(Code::StandbyStartsLate)
                 || finding.is(Code::CommitsAhead)
                 || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
         });
-        let not_copied = findings.iter().filter(|loss| loss.is(Code::NotCopied));
+        let topics_with = |code| {
+            let losses = findings.iter().filter(|loss| loss.is(code));
+            losses.flat_map(|loss| loss.topics.clone()).collect()
+        };
         Self {
-            incomplete: not_copied.flat_map(|loss| loss.topics.clone()).collect(),
+            incomplete: topics_with(Code::NotCopied),
             is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
             contact,
             losses: findings,
@@ -182,7 +186,12 @@ pub(super) fn labelled(label: &str, findings: &[Finding]) -> String {
     findings
         .iter()
         .flat_map(|finding| {
-            let remedy = format!("to do: {}", finding.remedy);
+            // After the move, the deletion would hit the cluster of the applications.
+            let remedy = if finding.advises_deletion {
+                "to do: get the next step from truemirror status".to_owned()
+            } else {
+                format!("to do: {}", finding.remedy)
+            };
             let lines = finding.text.lines().chain(remedy.lines());
             [label.to_owned(), Vec::from_iter(lines).join("\n  ") + "\n"]
         })

@@ -1,6 +1,7 @@
 //! The records that `start`, `resume` or `recover` would remove at the destination: requests a
-//! preview and formats it. Must not compare logs.
+//! preview, formats it, and permits the repairs that it has shown. Must not compare logs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
     TopicRemoval,
 };
+use truemirror_wire::mirror_rpc::{PermitRepairsRequest, TopicLogEnds};
 
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs};
@@ -22,6 +24,7 @@ const LONGEST_COMPARISON: Duration = Duration::from_secs(25);
 
 /// A process that has the mirror, and whose policy removes records.
 pub(super) struct Previewer {
+    listener: ServerArgs,
     server: Server,
     query: RemovalQuery,
     rescue: bool,
@@ -55,6 +58,7 @@ impl Previewer {
             timeout_ms: i32::try_from(limit.as_millis()).unwrap_or(i32::MAX),
         };
 
+        let mut listener = args.clone();
         let mut server = Server::connect(args).await?;
         let mut first = send_query(&server, query.clone()).await?;
         let mut policy = first.removals.pop();
@@ -72,6 +76,7 @@ impl Previewer {
             if let Ok(other) = Server::connect(&args).await
                 && let Ok(mut response) = send_query(&other, query.clone()).await
             {
+                listener = args;
                 server = other;
                 policy = response.removals.pop();
             }
@@ -79,10 +84,60 @@ impl Previewer {
 
         let policy = policy.filter(|policy| policy.may_remove);
         Ok(policy.map(|policy| Self {
+            listener,
             server,
             query,
             rescue: policy.rescue,
         }))
+    }
+
+    /// The log ends that permits for these topics would cover; `None` if the mirror has no pair, or
+    /// if the process has a version without permits.
+    pub(super) async fn log_ends(
+        &self,
+        topics: &[Arc<str>],
+    ) -> Result<Option<Vec<TopicLogEnds>>, OperateError> {
+        let request = PermitRepairsRequest {
+            described_topics: topics.to_vec(),
+            ..self.permit_request()
+        };
+        let response = self.server.call_if_known(&self.subject(), &request).await?;
+        let of_pair = response.filter(|response| response.needs_permits);
+        Ok(of_pair.map(|response| response.log_ends))
+    }
+
+    /// Permits the repairs of the topics whose records the preview has `shown`.
+    pub(super) async fn permit(
+        &self,
+        mut log_ends: Vec<TopicLogEnds>,
+        shown: &MirrorRemovals,
+    ) -> Result<(), OperateError> {
+        let known = shown.topics.iter().filter(|topic| is_known(topic));
+        let shown: BTreeSet<_> = known.map(|topic| &topic.topic_name).collect();
+        log_ends.retain(|ends| shown.contains(&ends.topic_name));
+        if log_ends.is_empty() {
+            return Ok(());
+        }
+
+        let request = PermitRepairsRequest {
+            permits: log_ends,
+            ..self.permit_request()
+        };
+        // The listener can have closed the idle connection while the operator was reading.
+        let server = Server::connect(&self.listener).await?;
+        server.call_if_known(&self.subject(), &request).await?;
+        Ok(())
+    }
+
+    fn permit_request(&self) -> PermitRepairsRequest {
+        PermitRepairsRequest {
+            mirror_name: Arc::clone(&self.query.mirror_name),
+            ..PermitRepairsRequest::default()
+        }
+    }
+
+    fn subject(&self) -> String {
+        format!("mirror {}", self.query.mirror_name)
     }
 
     /// The removals of these topics. If no topic of a request can be compared, no further request
@@ -135,22 +190,42 @@ pub(super) fn is_known(topic: &TopicRemoval) -> bool {
     topic.records >= 0
 }
 
+/// The circumstances of a preview that change its words.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wording<'w> {
+    pub(super) names: BySide<&'w str>,
+    pub(super) dry_run: bool,
+    /// A repair removes only the records that a preview has shown.
+    pub(super) needs_permits: bool,
+}
+
 /// A paragraph for each topic; empty if nothing is removed.
-pub(super) fn removal_text(
-    removals: &MirrorRemovals,
-    names: BySide<&str>,
-    dry_run: bool,
-) -> String {
-    let will = if dry_run { "would" } else { "will" };
+pub(super) fn removal_text(removals: &MirrorRemovals, wording: Wording<'_>) -> String {
+    let names = wording.names;
+    let will = if wording.dry_run { "would" } else { "will" };
     let mut lines = Vec::new();
     for topic in &removals.topics {
         if is_known(topic) {
             lines.extend(known_removal_lines(topic, names, will, removals.rescue));
+        } else if wording.needs_permits {
+            lines.extend(unpermitted_lines(topic, names));
         } else {
             lines.extend(unknown_removal_lines(topic, names, will));
         }
     }
     lines.iter().flat_map(|line| [line, "\n"]).collect()
+}
+
+fn unpermitted_lines(topic: &TopicRemoval, names: BySide<&str>) -> Vec<String> {
+    vec![
+        format!(
+            "{}: truemirror cannot show the records that only {} has, so this command does not \
+             permit their removal",
+            topic.topic_name, names.destination
+        ),
+        format!("  the comparison has failed: {}", topic.reason),
+        "  if the topic becomes FAILED, run truemirror recover for it".to_owned(),
+    ]
 }
 
 fn unknown_removal_lines(topic: &TopicRemoval, names: BySide<&str>, will: &str) -> Vec<String> {
@@ -270,6 +345,11 @@ c: truemirror would DELETE an unknown number of records at us if the topic diffe
             source: "eu",
             destination: "us",
         };
-        assert_eq!(removal_text(&removals, names, true), wanted);
+        let wording = Wording {
+            names,
+            dry_run: true,
+            needs_permits: false,
+        };
+        assert_eq!(removal_text(&removals, wording), wanted);
     }
 }

@@ -1,12 +1,13 @@
 //! The result of `replay` as text and as JSON. Must not print.
 
 use std::fmt::Write;
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use serde::Serialize;
+use truemirror_domain::gate::Destruction;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::topics::applications::application_of;
-use truemirror_kafka::cluster::tools::quoted;
 use truemirror_rescue::replay::{Outcome, Place, RacedKey};
 use truemirror_terminal::output::to_json;
 
@@ -65,10 +66,14 @@ impl Row {
     }
 
     fn delete_command(&self) -> Option<String> {
-        let command = self.rescue.site.cluster.tools().command("kafka-topics.sh");
-        let topic = quoted(&self.rescue.topic);
+        // Another rescue topic of the same topic needs this one to recognise repeated records.
         let is_needless = self.is_done() && self.unfinished_siblings.is_empty();
-        is_needless.then(|| format!("{command} --delete --topic {topic}"))
+        let advice = Destruction::AdvisedDeletion {
+            own_records: is_needless.then_some(0),
+        };
+
+        let tools = self.rescue.site.cluster.tools();
+        Some(tools.delete_topics(from_ref(&self.rescue.topic), advice.clearance()?))
     }
 
     fn warnings(&self) -> Vec<String> {

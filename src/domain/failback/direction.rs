@@ -7,6 +7,7 @@
 
 use std::cmp::Ordering;
 
+use super::snapshot::StateTopic;
 use super::snapshot::{Direction, Link, Log, Site, Snapshot, TopicFacts};
 use crate::state_topic::commands::{Commands, Promotion, PromotionCause};
 use crate::state_topic::state::DesiredState;
@@ -192,6 +193,24 @@ impl Position {
             && own.time_ms <= accepted_ms
         {
             self.commands = None;
+        }
+    }
+
+    /// True if this site has sent the clients to its cluster, and the `other` site has no record of
+    /// the topic, although it must have had one.
+    pub(super) fn has_outlived(&self, other: &Self, its_state_topic: StateTopic) -> bool {
+        if self.phase != Phase::Stopped || other.role() != Role::Unassigned {
+            return false;
+        }
+
+        match its_state_topic {
+            StateTopic::Replaced => true,
+            // The other site can have lost its records before this turn, and this site knew that.
+            StateTopic::Same => false,
+            // The number of a turn alone can come from an earlier topic of this name.
+            StateTopic::Unknown => {
+                self.turn > 1 && (self.seen_ms().is_some() || self.turn_in_history > 1)
+            }
         }
     }
 
@@ -418,7 +437,23 @@ pub fn topic_after_command(
     cause: PromotionCause,
     now_ms: i64,
 ) -> Commands {
-    let commands = Positions::of_topic(link, facts).after_command(cause, now_ms);
+    let positions = Positions::of_topic(link, facts);
+
+    // A failover must not get a permit for the stray records that the standby has received since a
+    // switch.
+    let is_writable_without_failover = positions.direction() == Direction::Destination
+        && positions
+            .ours
+            .own()
+            .is_some_and(|own| own.cause != PromotionCause::Failover);
+    let cause = match cause {
+        PromotionCause::Failover if is_writable_without_failover => {
+            PromotionCause::NeedlessFailover
+        }
+        cause => cause,
+    };
+
+    let commands = positions.after_command(cause, now_ms);
     Commands {
         topic_id: facts.destination.log.id().unwrap_or(commands.topic_id),
         ..commands

@@ -2,6 +2,7 @@
 //! offsets, and the steps of `on_divergence`. Must not change a cluster.
 
 pub mod direction;
+pub mod expired;
 pub mod history;
 pub mod pair_words;
 pub mod paired_acls;

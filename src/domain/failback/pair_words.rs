@@ -398,6 +398,7 @@ mod tests {
                 destination_commands: None,
                 first_active: Direction::Open,
                 is_switching_all: false,
+                state_topics: Default::default(),
             });
             names.status(&plan, |mirror, topics| {
                 let topics = topics.join(",");

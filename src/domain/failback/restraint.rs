@@ -1,6 +1,8 @@
 //! Decides whether truemirror may remove records by itself: only those of a stale standby, and only
 //! once. Must not read a log.
 
+use crate::side::BySide;
+
 /// The facts about a destination topic that differs from its source.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Difference {
@@ -15,6 +17,22 @@ pub struct Difference {
     pub repaired_end: Option<i64>,
     /// The offsets of this topic that the first copy of the pair never got.
     pub never_copied: i64,
+}
+
+/// Why the repair of a pair keeps a topic with `records` that only the standby has. The text names
+/// the possible causes, because only an operator can tell which cluster is right.
+pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
+    let BySide {
+        source,
+        destination,
+    } = clusters;
+    let plural = if records == 1 { "" } else { "s" };
+    format!(
+        "{destination} has {records} record{plural} that {source} does not have and that no \
+         failover or operator has permitted to remove, so the topic stays as it is. A producer may \
+         have written to {destination} by mistake or after a switch, or {source} may have lost the \
+         end of its log. To look at the records and permit the repair, run truemirror recover"
+    )
 }
 
 /// Why a topic stays until an operator decides.

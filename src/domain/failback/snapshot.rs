@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::side::BySide;
 use crate::state_topic::commands::Commands;
 use crate::state_topic::values::{MirrorValue, TopicValue};
 use crate::topics::ending::is_gone;
@@ -98,6 +99,8 @@ pub struct Site {
     pub turn_in_history: i32,
     /// The topic that a deleted mirror of the same name has stopped.
     pub stopped_before_deletion: Option<TopicId>,
+    /// The last switch of the mirror has stopped the topic, and no failover is known since.
+    pub is_in_last_switch: bool,
 }
 
 impl Site {
@@ -138,8 +141,8 @@ pub struct TopicFacts {
     pub held_configs: HeldConfigs,
     /// `truemirror start` has begun this turn.
     pub is_chosen: bool,
-    /// `truemirror recover` has allowed the next repair.
-    pub is_repair_allowed: bool,
+    /// The topic has a [permit](crate::state_topic::permit::Permit) at the destination.
+    pub has_permit: bool,
 }
 
 /// The cluster that clients use, as one mirror sees it.
@@ -176,6 +179,17 @@ pub struct Snapshot {
     pub first_active: Direction,
     /// The mirror runs a switch of all topics that has not stopped them yet.
     pub is_switching_all: bool,
+    pub state_topics: BySide<StateTopic>,
+}
+
+/// The state topic of one site, compared with the topic id that the other site has noted for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StateTopic {
+    /// There is no note, no listing or no topic id.
+    #[default]
+    Unknown,
+    Same,
+    Replaced,
 }
 
 #[cfg(test)]

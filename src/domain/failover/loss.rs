@@ -35,6 +35,7 @@ pub enum Unknown {
     OtherSource,
     OtherPrefix,
     TopicsLeftOut,
+    StandbyStartsLate,
     NoLeader,
     NotCopied,
     NotCompared,
@@ -173,6 +174,7 @@ impl Unknown {
             }
             Self::OtherPrefix => "the copies were begun with another topic prefix",
             Self::TopicsLeftOut => "some topics are not copied",
+            Self::StandbyStartsLate => "the standby is missing the first records of a topic",
             Self::NoLeader => "no answer from the leader of a partition",
             Self::NotCopied => "a topic was not being copied",
             Self::NotCompared => "a copy may differ from its original",

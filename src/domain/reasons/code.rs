@@ -93,6 +93,11 @@ codes! {
     SlowTransactions = "slow-transactions",
     PrefixChanged = "prefix-changed",
     LateStart = "late-start",
+    StandbyStartsLate = "standby-starts-late",
+    RecordsExpired = "records-expired",
+    RetentionRaised = "retention-raised",
+    LessDurable = "less-durable",
+    NewTopics = "new-topics",
 }
 
 impl Code {

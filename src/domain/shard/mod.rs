@@ -12,6 +12,7 @@ mod groups;
 mod mirrors;
 mod notes;
 mod partitions;
+mod permits;
 mod promotions;
 mod read_only;
 mod refusal;

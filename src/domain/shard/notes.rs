@@ -108,7 +108,8 @@ impl Draft<'_> {
     ///
     /// A stop ends the turn. A permission to repair, or an operator's choice of a side, must not
     /// hold for the next turn, before which clients may write. A start begins another copy, so the
-    /// progress of the last one, its stop and its acknowledgement say nothing about it.
+    /// progress and the size of the last one, its stop and its acknowledgement say nothing about
+    /// it.
     pub(super) fn outdate_notes(
         &mut self,
         mirror: &Arc<str>,
@@ -121,6 +122,7 @@ impl Draft<'_> {
                 NoteKind::Repaired,
                 NoteKind::RepairAllowed,
                 NoteKind::Chosen,
+                NoteKind::Returned,
             ]
         } else {
             &[
@@ -128,6 +130,8 @@ impl Draft<'_> {
                 NoteKind::FirstEnds,
                 NoteKind::Acknowledged,
                 NoteKind::Stop,
+                NoteKind::ActiveFrom,
+                NoteKind::ExcessBytes,
             ]
         };
 

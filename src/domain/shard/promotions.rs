@@ -33,7 +33,7 @@ impl Draft<'_> {
         for (topic, facts) in &mut snapshot.topics {
             self.renew_site(mirror, topic, &mut facts.destination);
             facts.is_chosen = self.note(&NoteKind::Chosen.of(mirror, topic)).is_some();
-            facts.is_repair_allowed = self
+            facts.has_permit = self
                 .note(&NoteKind::RepairAllowed.of(mirror, topic))
                 .is_some();
         }

@@ -60,7 +60,14 @@ impl Draft<'_> {
                     || (!facts.source_has_answered && self.has_source_returned(mirror, topic))
             });
 
-            if outcome.is_ok() && !options.dry_run && (ends_copy || is_promoted) {
+            if outcome.is_err() || options.dry_run {
+                continue;
+            }
+
+            // The clients may have been away since an earlier stop, while retention went on here.
+            // So the log starts are noted again.
+            self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
+            if ends_copy || is_promoted {
                 let note = StopNote {
                     source_has_answered: facts.source_has_answered,
                     is_uncopied: !ends_copy || facts.still_stopped.contains(topic),

@@ -424,7 +424,7 @@ fn the_notes_of_a_repair_end_with_the_copy() {
     let mut draft = Draft::new(&shard);
     draft.remember_topic(&mirror, &topic, with_copy(1));
     draft.set_note(&mirror, &topic, Note::Repaired([].into()));
-    draft.set_note(&mirror, &topic, Note::RepairAllowed);
+    draft.set_note(&mirror, &topic, Note::RepairAllowed(Default::default()));
 
     // truemirror recreates the topic itself, and must remember that it has done so.
     let source_id = TopicId::default();

@@ -163,7 +163,7 @@ impl Draft<'_> {
         let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
         if !old_id.is_zero() && old_id != new.destination_topic_id {
             self.remove_note(NoteKind::Repaired.of(mirror, topic));
-            self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
+            self.remove_permit_unless_for(mirror, topic, new.destination_topic_id);
         }
         self.put_topic(mirror, topic, new);
     }

@@ -82,6 +82,9 @@ pub enum PromotionCause {
     Switch,
     /// `failover`, `stop` or `promote`.
     Failover,
+    /// A failover of a topic that a switch or a release had made writable already. It has moved no
+    /// client, so it gives no [permit](super::permit::Permit).
+    NeedlessFailover,
     /// truemirror has found a copy that was released by hand.
     Release,
 }

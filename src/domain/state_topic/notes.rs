@@ -2,13 +2,18 @@
 //! decide when a note is written.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::beginning::OldEnds;
 use super::compaction::Compaction;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
+use super::log_offsets::LogOffsets;
+use super::permit::Permit;
 use super::selection::SelectionNote;
+use super::short_id::ShortId;
+use super::size_limit::RaisedLimit;
 use super::stop::StopNote;
 use crate::access::quotas::QuotaValue;
 
@@ -22,8 +27,8 @@ pub enum Note {
     FirstEnds(OffsetsByPartition),
     /// The ends of the destination after the last recreation or truncation.
     Repaired(OffsetsByPartition),
-    /// An operator allows the next recreation or truncation.
-    RepairAllowed,
+    /// A recreation or a truncation may remove records that only the destination has.
+    RepairAllowed(Permit),
     /// Somebody has removed the write fence.
     FenceRemoved,
     /// An operator knows of this rescue topic, or of this incomplete copy.
@@ -50,6 +55,23 @@ pub enum Note {
     /// Commits of groups were written before the copy of this topic had reached their
     /// [marks](crate::groups::marks).
     CommitsAhead,
+    /// The mirror has seen the topic since the failover that left this cluster. That failover gives
+    /// no further permit.
+    Returned,
+    /// The log starts of the topic when this cluster became its active cluster.
+    ActiveFrom(LogOffsets),
+    /// By partition: offsets that this cluster removed before they were copied or rescued. The note
+    /// stays until an operator acknowledges it.
+    Expired(BTreeMap<i32, Range<i64>>),
+    /// The most bytes by which a partition of the copy was larger than its original, when both were
+    /// last measured. Only a topic with a `retention.bytes` has this note.
+    ExcessBytes(i64),
+    /// The last stop has left room for that excess.
+    LimitRaised(RaisedLimit),
+    /// The replication factor of the topic that a recreation deletes.
+    Replicas(i16),
+    /// The id of the state topic on the other cluster of a pair. The key has no topic.
+    OtherStateTopic(ShortId),
 }
 
 impl Note {
@@ -58,7 +80,7 @@ impl Note {
             Self::Ended => NoteKind::Ended,
             Self::FirstEnds(_) => NoteKind::FirstEnds,
             Self::Repaired(_) => NoteKind::Repaired,
-            Self::RepairAllowed => NoteKind::RepairAllowed,
+            Self::RepairAllowed(_) => NoteKind::RepairAllowed,
             Self::FenceRemoved => NoteKind::FenceRemoved,
             Self::Acknowledged => NoteKind::Acknowledged,
             Self::LateStart(_) => NoteKind::LateStart,
@@ -70,6 +92,13 @@ impl Note {
             Self::Stop(_) => NoteKind::Stop,
             Self::Selection(_) => NoteKind::Selection,
             Self::CommitsAhead => NoteKind::CommitsAhead,
+            Self::Returned => NoteKind::Returned,
+            Self::ActiveFrom(_) => NoteKind::ActiveFrom,
+            Self::Expired(_) => NoteKind::Expired,
+            Self::ExcessBytes(_) => NoteKind::ExcessBytes,
+            Self::LimitRaised(_) => NoteKind::LimitRaised,
+            Self::Replicas(_) => NoteKind::Replicas,
+            Self::OtherStateTopic(_) => NoteKind::OtherStateTopic,
         }
     }
 
@@ -109,6 +138,41 @@ impl Note {
         }
     }
 
+    pub const fn permit(&self) -> Option<&Permit> {
+        match self {
+            Self::RepairAllowed(permit) => Some(permit),
+            _ => None,
+        }
+    }
+
+    pub const fn active_from(&self) -> Option<&LogOffsets> {
+        match self {
+            Self::ActiveFrom(log_starts) => Some(log_starts),
+            _ => None,
+        }
+    }
+
+    pub const fn expired(&self) -> Option<&BTreeMap<i32, Range<i64>>> {
+        match self {
+            Self::Expired(offsets) => Some(offsets),
+            _ => None,
+        }
+    }
+
+    pub const fn excess_bytes(&self) -> Option<&i64> {
+        match self {
+            Self::ExcessBytes(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    pub const fn raised_limit(&self) -> Option<&RaisedLimit> {
+        match self {
+            Self::LimitRaised(limit) => Some(limit),
+            _ => None,
+        }
+    }
+
     pub const fn compaction(&self) -> Option<&Compaction> {
         match self {
             Self::Compacted(compaction) => Some(compaction),
@@ -136,6 +200,13 @@ pub enum NoteKind {
     Stop,
     Selection,
     CommitsAhead,
+    Returned,
+    ActiveFrom,
+    Expired,
+    ExcessBytes,
+    LimitRaised,
+    Replicas,
+    OtherStateTopic,
 }
 
 impl NoteKind {

@@ -1,6 +1,7 @@
 //! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor
 //! decide which rights are needed.
 
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
@@ -190,6 +191,17 @@ impl Tools {
         let command = self.command("kafka-configs.sh");
         let topic = quoted(self.topic(topic));
         format!("{command} {action} --entity-type topics --entity-name {topic}")
+    }
+
+    /// The command that deletes these topics. The tool takes a regular expression.
+    #[doc(hidden)]
+    pub fn delete_topics(&self, topics: &[impl AsRef<str>], _: Clearance) -> String {
+        let patterns: Vec<String> = topics
+            .iter()
+            .map(|topic| topic.as_ref().replace('.', "[.]"))
+            .collect();
+        let tool = self.command("kafka-topics.sh");
+        format!("{tool} --delete --topic {}", quoted(&patterns.join("|")))
     }
 
     /// The command that shows the partitions of a topic.

@@ -11,10 +11,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
 use crate::cluster::{Cluster, Lane, Metadata};
+use crate::cluster::{ClusterError, Topics};
 use crate::network::errors::{ConnectError, RequestError};
 
 /// Why the ends of a log are unknown.
@@ -228,6 +230,25 @@ pub async fn topic_ends(
     let results = requested.zip(responses.into_iter().flatten());
     let ends = results.filter_map(|((name, _), result)| result.ok().map(|[end]| (name, end)));
     whole_topics(metadata, ends)
+}
+
+/// Like [`topic_ends`], with fresh leaders and with the id of each topic.
+///
+/// # Errors
+/// If the cluster does not list the topics.
+pub async fn current_offsets(
+    cluster: &Cluster,
+    topics: &[Arc<str>],
+    kind: OffsetKind,
+) -> Result<BTreeMap<Arc<str>, LogOffsets>, ClusterError> {
+    let metadata = cluster.refresh(Topics::Named(topics.to_vec())).await?;
+    let by_topic = topic_ends(cluster, &metadata, topics, kind).await;
+
+    let with_ids = by_topic.into_iter().map(|(name, offsets)| {
+        let topic_id = metadata.topic_id(&name);
+        (name, LogOffsets::new(topic_id, offsets))
+    });
+    Ok(with_ids.collect())
 }
 
 /// Groups offsets by topic. Leaves out a topic unless each of its partitions in `metadata` has one.

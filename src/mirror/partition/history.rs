@@ -5,6 +5,7 @@ use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
 use truemirror_domain::failback::history::{OwnTurn, behind_stop, stopped_ends};
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::gate::{Destruction, kept_below};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::BySide;
@@ -80,10 +81,13 @@ impl Partition {
     /// The offset at which the destination's log is to start, if the source's log starts at
     /// `source_start`.
     pub(crate) fn start_for(&self, source_start: i64) -> i64 {
-        if source_start <= self.kept_below {
-            self.first_offset
-        } else {
-            source_start.max(self.first_offset)
+        let trim = Destruction::LogStart {
+            source_start,
+            kept_below: self.kept_below,
+        };
+        match trim.clearance() {
+            Some(_) => source_start.max(self.first_offset),
+            None => self.first_offset,
         }
     }
 
@@ -91,6 +95,7 @@ impl Partition {
     pub(crate) fn take_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
         let log_end = aligned.destination_log_end_offset;
         self.read_late_start(log_end, cx);
+        self.keep_own_beginning(&aligned, cx);
         let start = self.start_for(aligned.source_log_start_offset);
         self.logs
             .compared(start, aligned.destination_log_start_offset);
@@ -139,6 +144,30 @@ impl Partition {
         let noted_here = model.first_offset(&self.name, ids.reversed());
         let noted_at_source = cx.upstream.only_original_below(&self.name, ids);
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
+    }
+
+    /// Keeps the first records of the copy if the source has lost them as a standby.
+    fn keep_own_beginning(&mut self, aligned: &EqualLogs, cx: &Context) {
+        // The fillers of a prefix must go in any case.
+        if aligned.has_no_visible_record {
+            return;
+        }
+
+        let source_model = cx.upstream.model();
+        let noted =
+            source_model.and_then(|model| model.active_from(&self.name, self.source_topic_id));
+
+        // Without the note, a source that has been a standby may always have started where it
+        // starts now.
+        let turn = self.newest_turn(cx);
+        let has_turned = turn.fact.is_some() && turn.running().is_none_or(|turn| turn.round > 1);
+        let assumed = (cx.parts.config.pair.is_some() && has_turned)
+            .then_some(aligned.source_log_start_offset);
+
+        if let Some(active_from) = noted.or(assumed) {
+            let copy = aligned.destination_log_start_offset..aligned.destination_log_end_offset;
+            self.kept_below = self.kept_below.max(kept_below(active_from, copy));
+        }
     }
 
     /// Notes that the destination has the offsets below `end`. True if the last of them has another

@@ -113,6 +113,10 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict>
     if is(&[Code::TopicAbsent]) {
         return None;
     }
+    // Topics on both clusters are no fault of the setup.
+    if is(&[Code::NewTopics]) {
+        return None;
+    }
     // An operator checks before the start of a process.
     if is(&[Code::NotCopied]) || (is(&[Code::NoProcess]) && (is_new || !is_pair)) {
         return None;

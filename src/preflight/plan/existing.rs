@@ -6,8 +6,15 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use truemirror_coordinator::Earlier;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::restraint::no_permit;
+use truemirror_domain::gate::{Destruction, Passage};
+use truemirror_domain::reasons::with_command;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
@@ -149,6 +156,9 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let takeover =
         takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
 
+    let pairing = Box::pin(survey::topics::pairing(pair)).await;
+    let paired = pairing.as_ref().map(|pairing| (pairing, pairing.plan()));
+
     let mut rows = Vec::new();
     let mut restarts = Restarts::default();
     let mut outcomes = BTreeMap::new();
@@ -160,6 +170,10 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
         };
 
         let partitions = count(at_destination);
+        let ids = BySide {
+            source: at_source.topic_id,
+            destination: at_destination.topic_id,
+        };
         let subject = Subject {
             settings: &settings,
             clusters: BySide {
@@ -178,13 +192,8 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 at_destination.topic_id,
                 partitions,
             ),
-            compaction: &earlier.compaction_notes(
-                name,
-                BySide {
-                    source: at_source.topic_id,
-                    destination: at_destination.topic_id,
-                },
-            ),
+            source_began_at: &earlier.source_began_at(name, ids, partitions),
+            compaction: &earlier.compaction_notes(name, ids),
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &pair
                 .states
@@ -193,7 +202,13 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 .restored_configs,
         };
 
-        let preview = Box::pin(subject.preview(takeover.as_ref())).await;
+        let mut preview = Box::pin(subject.preview(takeover.as_ref())).await;
+        if let (Ok(Preview::Removes(removal)), Some((pairing, plan))) = (&mut preview, &paired) {
+            match Box::pin(missing_permit(pairing, plan, &subject, removal)).await {
+                Ok(obstacle) => removal.obstacles.extend(obstacle),
+                Err(unknown) => preview = Err(unknown),
+            }
+        }
         if let Some(outcome) = Outcome::of(&preview) {
             outcomes.insert(Arc::clone(name), outcome);
         }
@@ -221,6 +236,52 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     }
 }
 
+/// Why `run` would keep the records of this removal until an operator permits it.
+async fn missing_permit(
+    pairing: &Pairing,
+    plan: &Plan,
+    subject: &Subject<'_>,
+    removal: &Removal,
+) -> Result<Option<Obstacle>, Unknown> {
+    let topic = subject.name;
+    let mirror = &subject.settings.mirror;
+    let topic_id = subject.topics.destination.topic_id;
+    let note = |kind: NoteKind| pairing.states().note(&kind.of(mirror, topic));
+
+    let awaits_permit = plan
+        .topics
+        .get(topic)
+        .is_some_and(|planned| planned.follows_failover)
+        && note(NoteKind::Returned).is_none()
+        && note(NoteKind::Repaired).is_none();
+    let log_ends = match note(NoteKind::RepairAllowed) {
+        Some(Note::RepairAllowed(permit)) => permit.log_ends,
+        _ if awaits_permit => {
+            let whole_logs = subject.common_partitions().map(|index| (index, i64::MAX));
+            pairing.covered_by_failover(topic, LogOffsets::new(topic_id, whole_logs.collect()))
+        }
+        _ => LogOffsets::default(),
+    };
+
+    let covered = log_ends.of_topic(topic_id).cloned().unwrap_or_default();
+    let unpermitted_records = subject
+        .own_records(&removal.rescue_starts, &covered)
+        .await?;
+    let repair = Destruction::Repair {
+        unpermitted_records,
+        rescues: subject.settings.rescue,
+    };
+    if repair.passage() != Passage::Closed {
+        return Ok(None);
+    }
+
+    let words = no_permit(
+        unpermitted_records,
+        subject.clusters.map(|cluster| cluster.name()),
+    );
+    Ok(Some(Obstacle::Fatal(with_command(&words, mirror, topic))))
+}
+
 /// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.
 fn removal_rows(
     pair: &Pair<'_>,
@@ -233,6 +294,7 @@ fn removal_rows(
         cuts,
         amount,
         obstacles,
+        ..
     } = removal;
     let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };

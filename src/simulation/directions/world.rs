@@ -257,7 +257,7 @@ impl World {
                 HeldConfigs::Untouched
             },
             is_chosen: here.stored.is_chosen,
-            is_repair_allowed: false,
+            has_permit: false,
         };
         Snapshot {
             link,
@@ -266,6 +266,7 @@ impl World {
             destination_commands: here.stored.new_topics,
             first_active: [Direction::Destination, Direction::Source][site_index],
             is_switching_all: false,
+            state_topics: Default::default(),
         }
     }
 

@@ -62,6 +62,8 @@ struct Transaction {
 pub(super) struct Applications {
     cluster: Kafka,
     is_running: bool,
+    /// The log starts of the cluster when the applications came.
+    first_starts: BTreeMap<TopicPartition, i64>,
     topics: BTreeMap<Arc<str>, Topic>,
     /// Partitions without new records until the next failover.
     quiet: BTreeSet<TopicPartition>,
@@ -106,6 +108,7 @@ impl Applications {
         Self {
             cluster,
             is_running: false,
+            first_starts: BTreeMap::new(),
             topics: BTreeMap::new(),
             quiet: BTreeSet::new(),
             written: 0,
@@ -160,6 +163,11 @@ impl Applications {
         &self.acknowledged - &self.expired
     }
 
+    /// True if the log of the applications has had this start since they came to its cluster.
+    pub(super) fn has_found_start(&self, partition: &TopicPartition, start: i64) -> bool {
+        self.first_starts.get(partition) == Some(&start)
+    }
+
     pub(super) fn acknowledged(&self) -> &Numbers {
         &self.acknowledged
     }
@@ -212,6 +220,13 @@ impl Applications {
             for group in 0..GROUPS.len() {
                 self.position(group, &partition);
             }
+            let start = cluster
+                .state()
+                .partition(&partition.topic, partition.partition)
+                .unwrap()
+                .log
+                .start();
+            self.first_starts.insert(partition, start);
         }
     }
 

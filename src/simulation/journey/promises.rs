@@ -152,7 +152,8 @@ impl MirroredClusters<'_> {
 
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
-            compare_logs(&source.log, &copy.log, is_compacted)
+            self.compare_starts(&partition, &source.log, &copy.log)
+                .and_then(|()| compare_logs(&source.log, &copy.log, is_compacted))
                 .and_then(|()| finds_times(&copy.log))
                 .map_err(|fault| format!("the copy differs: {partition} {fault}"))?;
         }
@@ -162,6 +163,26 @@ impl MirroredClusters<'_> {
             missing if missing.is_empty() => Ok(()),
             missing => Err(format!("the copy lacks records: {missing:?}")),
         }
+    }
+
+    /// The copy follows each log start that the source has advanced while it was active. It keeps
+    /// the records that the source has lost as a standby.
+    fn compare_starts(
+        &self,
+        partition: &TopicPartition,
+        source: &Log,
+        copy: &Log,
+    ) -> Result<(), String> {
+        if copy.start() >= source.start()
+            || self.applications.has_found_start(partition, source.start())
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "starts at {}, and at the source at {}",
+            copy.start(),
+            source.start()
+        ))
     }
 
     /// The copy has the source's records up to its own last record. It may lack the later ones.
@@ -306,17 +327,10 @@ impl MirroredClusters<'_> {
 }
 
 fn compare_logs(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
-    if copy.start() < source.start() {
-        return Err(format!(
-            "starts at {}, and at the source at {}",
-            copy.start(),
-            source.start()
-        ));
-    }
-
+    let common_start = copy.start().max(source.start());
     let shown = |log: &Log| {
         let mut records = log.committed();
-        records.retain(|record| record.offset >= copy.start());
+        records.retain(|record| record.offset >= common_start);
         // Each side cleans at its own times: only the last record of a key must be equal.
         if is_compacted {
             let last: BTreeMap<_, _> = records

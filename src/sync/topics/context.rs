@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_coordinator::Earlier;
 use truemirror_coordinator::{Handle, Pairing, Upstream};
+use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
@@ -102,6 +106,45 @@ impl Context {
             .model()
             .note(&NoteKind::Ended.of(&self.mirror, topic))
             .is_some()
+    }
+
+    /// Asks the state topics of both clusters what earlier mirrors did.
+    pub(super) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
+        let destination_id = self.destination.cluster_id();
+        ask(&Earlier {
+            mirror: &self.mirror,
+            here: self.states.model(),
+            there: self.upstream.model().zip(destination_id.as_ref()),
+        })
+    }
+
+    /// By partition: the newest turn between the topics with these ids, as both state topics have
+    /// it now.
+    pub(super) fn newest_turns(
+        &self,
+        topic: &Arc<str>,
+        ids: BySide<TopicId>,
+        partitions: i32,
+    ) -> Vec<CommonRecords> {
+        self.ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, partitions))
+    }
+
+    /// The log end that a partition had at its stop.
+    pub(super) fn stopped_end(&self, topic: &Arc<str>, index: i32) -> Option<i64> {
+        let key = MirrorPartition::new(&self.mirror, topic, index);
+        self.states.model().history(&key)?.log_end
+    }
+
+    /// The current note of a topic. Only the mirror's coordinator gets a response.
+    pub(super) async fn read_note(
+        &self,
+        topic: &Arc<str>,
+        kind: NoteKind,
+    ) -> Result<Option<Note>, StepError> {
+        Ok(self
+            .states
+            .note_here(&self.mirror, kind, Arc::clone(topic))
+            .await?)
     }
 
     pub(super) async fn set_note(&self, topic: &Arc<str>, note: Note) -> Result<(), StepError> {

@@ -35,6 +35,7 @@ pub(super) enum Event {
     CommandsStored {
         succeeded: bool,
     },
+    RoleChangesNoted,
     /// The source's state topic is read to its end for the first time.
     SourceStatesLoaded,
     /// The source's state topic has new records.

@@ -323,9 +323,8 @@ async fn inherit_commits(
 ) -> Result<(), StepError> {
     // Only a recreation leaves a note without ends. It has recorded where the groups go on, and the
     // ends of its empty topic would send them all to the start.
-    let states = &context.states;
-    let repaired = states.note_here(&context.mirror, NoteKind::Repaired, Arc::clone(topic));
-    if repaired.await? == Some(Note::Repaired(OffsetsByPartition::new())) {
+    let repaired = context.read_note(topic, NoteKind::Repaired).await?;
+    if repaired == Some(Note::Repaired(OffsetsByPartition::new())) {
         return Ok(());
     }
 

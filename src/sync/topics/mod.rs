@@ -20,12 +20,14 @@ mod hold;
 mod listing;
 mod others;
 mod own_configs;
+mod permit;
 mod reasons;
 mod recreate;
 mod requests;
 mod rescue;
 mod restore;
 mod restraint;
+mod role_changes;
 mod schedule;
 mod selection;
 mod source_id;
@@ -70,6 +72,7 @@ use self::describe::count;
 use self::endings::Endings;
 use self::events::{Effect, Effects, Event, Listing, StepResult, TopicWork};
 use self::failed_over::FailedOver;
+use self::role_changes::RoleChanges;
 use self::schedule::{Publication, RETRIES, SourceKnowledge, Timers};
 use self::selection::Selection;
 use self::source_id::SourceId;
@@ -174,6 +177,7 @@ struct TopicReconciler {
     additions: Additions,
     failed_over: FailedOver,
     turns: Turns,
+    role_changes: RoleChanges,
     endings: Endings,
     deletion: Deletion,
     schedule: Timers,
@@ -235,6 +239,7 @@ impl TopicReconciler {
             additions: Additions::default(),
             failed_over: FailedOver::default(),
             turns: Turns::default(),
+            role_changes: RoleChanges::default(),
             endings: Endings::default(),
             deletion: Deletion::default(),
             schedule: Timers::new(),
@@ -335,12 +340,9 @@ impl TopicReconciler {
 
             let entry = self.topics.get(&name).map(Topic::entry);
             let history = match (&work, entry) {
-                (TopicWork::Recreate, Some(entry)) => self.source_states.history(
-                    context,
-                    &name,
-                    steps::ids_of(entry),
-                    entry.partitions,
-                ),
+                (TopicWork::Recreate, Some(entry)) => {
+                    context.newest_turns(&name, steps::ids_of(entry), entry.partitions)
+                }
                 _ => Vec::new(),
             };
             let step = steps::start(Arc::clone(context), name, work, entry, history);
@@ -416,6 +418,11 @@ impl TopicReconciler {
                 if !succeeded {
                     self.schedule.retry();
                 }
+            }
+            Event::RoleChangesNoted => {
+                self.role_changes.on_written();
+                // Further notes can have become due meanwhile.
+                self.schedule.check_after(CHECK_PAUSE);
             }
             Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
@@ -515,7 +522,9 @@ impl TopicReconciler {
         self.effects.extend(self.selection.stop_excluded(context));
 
         match (source, destination) {
-            (Ok(source), Ok(destination)) => self.reconcile_all(source, destination),
+            (Ok(source), Ok(destination)) => {
+                self.reconcile_all(source, destination);
+            }
             (Err(_), Ok(destination)) => {
                 self.take_destination(None, destination);
                 self.schedule.retry();
@@ -626,8 +635,7 @@ impl TopicReconciler {
                 source: original.topic_id,
                 destination: copy.topic_id,
             };
-            self.source_states
-                .history(context, name, ids, count(original))
+            context.newest_turns(name, ids, count(original))
         });
         let topic = self.topics.get_or_insert(name);
         let is_idle = topic.on_listed(context, original, history.unwrap_or_default(), effects);
@@ -664,7 +672,12 @@ impl TopicReconciler {
             self.schedule.check_after(CHECK_PAUSE);
             self.publish();
         }
-        if self.turns.check(context, &mut self.effects) {
+        let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
+        if context.coordinates() {
+            self.role_changes
+                .check(context, &self.topics, plan.as_ref(), &mut self.effects);
+        }
+        if plan.is_some_and(|plan| self.turns.check(context, plan, &mut self.effects)) {
             self.schedule.round_within(Duration::ZERO);
         }
         self.serve_stops_and_switches(context);

@@ -7,6 +7,8 @@
 //!
 //! - The topic is marked in the state topic first, and every owner has recorded that it stands
 //!   still. So truemirror does not append any more.
+//! - The gate has admitted the records that only the destination has, and the log ends have not
+//!   moved since.
 //! - Both logs are compared again after the rescue, if one is configured, and still differ.
 //! - The state topic says where each group goes on. `groups::inherited` commits that afterwards.
 //! - No transaction is open, and the planner has proved that the topic is a standby.
@@ -20,14 +22,17 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::names::abridged;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
+use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_removal::{ClusterCommits, Extent, GroupMoves, Subject, Verdict};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
@@ -37,14 +42,14 @@ use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
+use super::permit::{Admitted, admit, prove_standby, use_permit};
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{RescueScope, save_records};
 use super::restraint::{destination_ends, note_repair, restraint};
-use super::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
+use super::step_error::{NO_REPLICATION_FACTOR, RepairError, StepError, refused};
 use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
-    REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back,
-    permit_repair, truncate,
+    REMOVED, check_later_steps, foresee_truncation, give_partitions_back, truncate,
 };
 use super::{compaction, own_configs};
 use crate::jobs::polls::{PAUSES, Polls};
@@ -137,6 +142,7 @@ async fn run_acts(
                 }
                 // The new topic is empty, so it has no ends to record.
                 note_repair(context, topic, OffsetsByPartition::new()).await?;
+                context.remove_note(topic, NoteKind::RepairAllowed).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
                 log_end_of_repair(
@@ -169,6 +175,9 @@ async fn run_acts(
             continue;
         }
 
+        let source_began_at = context.ask_earlier(|earlier| {
+            earlier.source_began_at(topic, ids(copy.topic_id), count(&copy))
+        });
         let subject = Subject {
             settings: &context.settings,
             clusters: BySide {
@@ -182,6 +191,7 @@ async fn run_acts(
             },
             states: &partitions,
             common_records: history,
+            source_began_at: &source_began_at,
             compaction: &compaction::notes(context, topic, ids(copy.topic_id)),
             restored_configs: &record.restored_configs,
             has_write_fence: false,
@@ -204,7 +214,8 @@ async fn run_acts(
             Ok(ActOutcome::Kept(reason)) => {
                 if matches!(step, Next::Truncate { .. }) {
                     let ends = destination_ends(context, topic).await?;
-                    note_repair(context, topic, ends).await?;
+                    note_repair(context, topic, ends.clone()).await?;
+                    use_permit(context, topic, ends).await?;
                 }
                 begin_anew(context, topic, topic_id, reason).await?;
                 // Owners begin anew when the record of the topic has its id and no mark.
@@ -315,7 +326,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
         return Ok(kept_equal(subject));
     };
 
-    permit_repair(context, topic).await?;
+    prove_standby(context, topic).await?;
     if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
         return Err(RepairError::Fatal(restraint.words()));
     }
@@ -332,6 +343,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
             "repair begins: the copy differs; truemirror removes the records that only {site} has"
         );
     } else {
+        admit(context, subject, &subject.rescue_starts().await?).await?;
         check_later_steps(subject, Extent::Topic).await?;
         warn!(
             site, %mirror, %topic, partition, offset, code, %reason,
@@ -361,12 +373,15 @@ async fn save_and_delete(
     let source_topic_id = subject.topics.source.topic_id;
     ensure_transactions_ended(subject).await?;
 
-    let mut saved_ends = None;
-    if context.settings.rescue {
-        saved_ends = Some(subject.ends(Side::Destination).await?);
-        let own = subject.rescue_starts().await?;
-        save_records(context, subject, marked, RescueScope::Topic(&own)).await?;
-    }
+    let admitted_ends = subject.ends(Side::Destination).await?;
+    let own = subject.rescue_starts().await?;
+    let clearance = match admit(context, subject, &own).await? {
+        Admitted::Now(clearance) => clearance,
+        Admitted::AfterRescue(due) => {
+            save_records(context, subject, marked, RescueScope::Topic(&own)).await?;
+            due.rescued()
+        }
+    };
 
     // Without its original, the copy may be the only log that still has the records.
     at_source(context, topic, source_topic_id).await?;
@@ -377,19 +392,18 @@ async fn save_and_delete(
 
     check_later_steps(subject, Extent::Topic).await?;
     let moves = find_group_moves(context, subject).await?;
-    let standby = permit_repair(context, topic).await?;
+    let standby = prove_standby(context, topic).await?;
     // The rescue and the comparison can have taken long.
     ensure_transactions_ended(subject).await?;
 
-    // The next act saves the records that a producer has written meanwhile.
-    if let Some(saved) = saved_ends
-        && saved != subject.ends(Side::Destination).await?
-    {
+    // The next act deals with the records that a producer has written meanwhile.
+    let are_given_up = context.pairing.is_none() && !context.settings.rescue;
+    if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
         return Ok(ActOutcome::Continue);
     }
 
     keep_commits(context, topic, moves).await?;
-    delete(context, topic, copy.topic_id, standby).await?;
+    delete(context, topic, copy.topic_id, standby, clearance).await?;
     Ok(ActOutcome::Continue)
 }
 
@@ -470,6 +484,7 @@ async fn delete(
     topic: &Arc<str>,
     topic_id: TopicId,
     _: Standby,
+    _: Clearance,
 ) -> Result<(), StepError> {
     let connection = context.destination.controller().await?;
     let record = context.read_record(topic).await?.unwrap_or_default();

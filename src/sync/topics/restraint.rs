@@ -13,6 +13,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Grantor;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::offsets::OffsetKind;
@@ -20,6 +21,7 @@ use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 
 use super::context::Context;
+use super::permit::read_permit;
 use crate::topics::step_error::StepError;
 
 /// Clients are writing if the topic grows in each of these times. The first one also lets a new
@@ -103,14 +105,13 @@ pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Resu
     }
 }
 
-/// Records where the logs end after a repair, and uses up the operator's permission for it.
+/// Records where the logs end after a repair.
 pub(super) async fn note_repair(
     context: &Context,
     topic: &Arc<str>,
     ends: OffsetsByPartition,
 ) -> Result<(), StepError> {
-    context.set_note(topic, Note::Repaired(ends)).await?;
-    context.remove_note(topic, NoteKind::RepairAllowed).await
+    context.set_note(topic, Note::Repaired(ends)).await
 }
 
 /// Why no repair may remove records of the topic; `None` if nothing speaks against it.
@@ -119,13 +120,9 @@ pub(super) async fn restraint(
     topic: &Arc<str>,
     states: &[(i32, PartitionValue)],
 ) -> Result<Option<Restraint>, StepError> {
-    let read_note = |kind| {
-        context
-            .states
-            .note_here(&context.mirror, kind, Arc::clone(topic))
-    };
-    let repaired = read_note(NoteKind::Repaired).await?;
-    let is_allowed = read_note(NoteKind::RepairAllowed).await?.is_some();
+    let repaired = context.read_note(topic, NoteKind::Repaired).await?;
+    let permit = read_permit(context, topic).await?;
+    let is_allowed = permit.is_some_and(|permit| permit.grantor == Grantor::Operator);
     let pair = context.upstream.model().zip(context.pair());
     let never_copied = pair.map_or(0, |(source_model, pair)| {
         source_model.never_copied(pair, topic)

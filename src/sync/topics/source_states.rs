@@ -7,10 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
-use truemirror_domain::records::align::CommonRecords;
-use truemirror_domain::side::BySide;
-use truemirror_domain::types::TopicId;
+use truemirror_coordinator::{ReadModel, read_elsewhere};
 use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
@@ -99,25 +96,6 @@ impl SourceStates {
             .mirrors_from(&destination_id, topic)
             .into_iter()
             .find(|mirror| !(is_stopped && Some(mirror) == context.pair()))
-    }
-
-    /// By partition: the newest turn between the topics with these ids, as both state topics have
-    /// it now.
-    pub(super) fn history(
-        &self,
-        context: &Context,
-        name: &Arc<str>,
-        ids: BySide<TopicId>,
-        partitions: i32,
-    ) -> Vec<CommonRecords> {
-        let destination_id = context.destination.cluster_id();
-        let source_model = self.reading.as_ref().map(|reading| &reading.model);
-        let earlier = Earlier {
-            mirror: &context.mirror,
-            here: context.states.model(),
-            there: source_model.zip(destination_id.as_ref()),
-        };
-        earlier.shared(name, ids.source, ids.destination, partitions)
     }
 }
 

@@ -168,6 +168,27 @@ pub(super) fn refused(
     StepError::Refused(Reason::without_code(chain(&error).to_string()).with_remedy(remedy))
 }
 
+/// Why a repair leaves the topic as it is.
+#[derive(Debug)]
+pub(super) enum RepairError {
+    /// An operator must act.
+    Fatal(String),
+    /// The step is tried again.
+    Retriable(StepError),
+}
+
+impl From<StepError> for RepairError {
+    fn from(error: StepError) -> Self {
+        Self::Retriable(error)
+    }
+}
+
+impl From<Unknown> for RepairError {
+    fn from(unknown: Unknown) -> Self {
+        Self::Retriable(unknown.into())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use truemirror_domain::side::Side;

@@ -8,6 +8,8 @@
 //!   configured, it has saved the records behind that offset.
 //! - No coordinator will write a marker into the topic, and the planner has proved that it is a
 //!   standby.
+//! - The gate has admitted the records that only the destination has. The brokers truncate only a
+//!   log that still has the end of that comparison.
 //! - The record of the topic still has the mark. The takeover gets `may_cut` to check that again.
 
 use std::sync::Arc;
@@ -16,18 +18,19 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::{info, warn};
-use truemirror_domain::failback::planner::{NoStandby, Standby};
-use truemirror_domain::failback::restraint::Restraint;
-use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failback::planner::Standby;
+use truemirror_domain::gate::Clearance;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
-use truemirror_removal::{self as removal, Extent, Subject, Unknown};
+use truemirror_removal::{self as removal, Extent, Subject, rescue_starts_of};
 use truemirror_takeover::{ALWAYS_PERMITTED, Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
 use super::context::Context;
+use super::permit::{Admitted, admit, prove_standby};
 use super::rescue::{RescueScope, save_records};
-use super::step_error::StepError;
+use super::step_error::{RepairError, StepError};
 use super::transactions::ensure_no_marker_follows;
 
 /// The most passes of comparing and cutting until no partition has a surplus. One pass is not
@@ -41,55 +44,6 @@ const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
 /// The reason of a partition whose end was removed, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
                                   topic had, and compares both logs again";
-
-/// Why the topic stays as it is.
-#[derive(Debug)]
-pub(super) enum RepairError {
-    /// An operator must act.
-    Fatal(String),
-    /// The step is tried again.
-    Retriable(StepError),
-}
-
-impl From<StepError> for RepairError {
-    fn from(error: StepError) -> Self {
-        Self::Retriable(error)
-    }
-}
-
-impl From<Unknown> for RepairError {
-    fn from(unknown: Unknown) -> Self {
-        Self::Retriable(unknown.into())
-    }
-}
-
-/// Gets the proof that the topic is a standby, which a cut and a deletion demand.
-pub(super) async fn permit_repair(
-    context: &Context,
-    topic: &Arc<str>,
-) -> Result<Standby, RepairError> {
-    let Some(pairing) = &context.pairing else {
-        return Ok(Standby::without_pair());
-    };
-    let wait = |reason: String| RepairError::Retriable(StepError::Waiting(reason));
-
-    let plan = Box::pin(context.states.current_plan(pairing)).await;
-    let plan = plan.map_err(|error| wait(error.to_string()))?;
-
-    let permission = plan.topics.get(topic).map(|planned| planned.repair);
-    match permission.unwrap_or(Err(NoStandby::NotCopied)) {
-        Ok(standby) => Ok(standby),
-        // New topics have no direction during a conflict. They get it back when the conflict ends.
-        Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
-            "the pair has a conflict; truemirror status shows it".to_owned(),
-        )),
-        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(Restraint::NoCommand.words())),
-        Err(NoStandby::Unread | NoStandby::NotCopied) => Err(wait(format!(
-            "truemirror does not know yet that {} is the standby of this topic",
-            pairing.names.destination
-        ))),
-    }
-}
 
 /// Checks that truemirror may do every step after the removal of these records.
 pub(super) async fn check_later_steps(
@@ -131,7 +85,7 @@ fn takeover(context: &Context) -> Result<&Takeover, RepairError> {
 }
 
 /// Finds out whether truemirror can remove the end of logs, and whether this partition has an end
-/// to remove. Changes nothing.
+/// to remove that the gate admits. Removes nothing.
 pub(super) async fn foresee_truncation(
     context: &Context,
     subject: &Subject<'_>,
@@ -153,6 +107,8 @@ pub(super) async fn foresee_truncation(
              \"recreate\", then run truemirror recover"
         )));
     }
+
+    admit(context, subject, &rescue_starts_of(&surpluses)).await?;
     check_cuts(context, subject, &surpluses).await
 }
 
@@ -176,6 +132,7 @@ fn may_cut(
     topic: &Arc<str>,
     topic_id: TopicId,
     _: Standby,
+    _: Clearance,
 ) -> BoxFuture<'static, Result<(), TakeoverError>> {
     let states = context.states.clone();
     let mirror = Arc::clone(&context.mirror);
@@ -247,29 +204,35 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         Box::pin(ensure_no_marker_follows(subject)).await?;
         check_cuts(context, subject, &surpluses).await?;
 
-        if context.settings.rescue && saved != surpluses {
-            let record = context.read_record(topic).await?.unwrap_or_default();
-            let own: Vec<_> = surpluses
-                .iter()
-                .map(|(index, end)| (*index, end.own_from))
-                .collect();
-            save_records(context, subject, &record, RescueScope::From(&own)).await?;
-            saved.clone_from(&surpluses);
-            if compared_at.elapsed() > COMPARISON_VALID_FOR {
-                continue;
+        let own = rescue_starts_of(&surpluses);
+        let clearance = match admit(context, subject, &own).await? {
+            Admitted::Now(clearance) => clearance,
+            Admitted::AfterRescue(due) if saved == surpluses => due.rescued(),
+            Admitted::AfterRescue(due) => {
+                let record = context.read_record(topic).await?.unwrap_or_default();
+                save_records(context, subject, &record, RescueScope::From(&own)).await?;
+                saved.clone_from(&surpluses);
+                if compared_at.elapsed() > COMPARISON_VALID_FOR {
+                    continue;
+                }
+                due.rescued()
             }
-        }
+        };
 
-        let topic_id = subject.topics.destination.topic_id;
-        let standby = permit_repair(context, topic).await?;
-        may_cut(context, topic, topic_id, standby).await?;
+        let ids = subject.topics.map(|topic| topic.topic_id);
+        let topic_id = ids.destination;
+        let standby = prove_standby(context, topic).await?;
+        may_cut(context, topic, topic_id, standby, clearance).await?;
 
         // The ends are recorded before the cut, so that groups go back after a crash, too.
-        let ends = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
+        let ends: OffsetsByPartition = cuts
+            .iter()
+            .map(|cut| (cut.partition.partition, cut.from))
+            .collect();
         let inherited =
             context
                 .states
-                .inherit_commits(&context.mirror, Arc::clone(topic), ends.collect());
+                .inherit_commits(&context.mirror, Arc::clone(topic), ends.clone());
         inherited.await.map_err(StepError::from)?;
 
         for (partition, surplus) in &surpluses {
@@ -281,8 +244,12 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             );
         }
 
-        let permission = || may_cut(context, topic, topic_id, standby);
+        let permission = || may_cut(context, topic, topic_id, standby, clearance);
         takeover.cut(&cuts, &permission).await?;
+        let narrowed = context
+            .states
+            .narrow_permit(&context.mirror, Arc::clone(topic), ends);
+        narrowed.await.map_err(StepError::from)?;
     }
 
     Err(RepairError::Retriable(StepError::Waiting(

@@ -146,11 +146,10 @@ impl Turns {
     /// Does the acts that need no listing of the source. True if a state topic has given the mirror
     /// a topic, or has ended a wait, since the last round. True only once for each round that lists
     /// both clusters.
-    pub(super) fn check(&mut self, context: &Context, effects: &mut Effects) -> bool {
+    pub(super) fn check(&mut self, context: &Context, plan: Plan, effects: &mut Effects) -> bool {
         let Some(pairing) = &context.pairing else {
             return false;
         };
-        let plan = pairing.plan();
 
         let has_news = self.is_current && self.has_news(&plan);
         self.is_current &= !has_news;

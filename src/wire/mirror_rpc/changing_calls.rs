@@ -13,6 +13,7 @@ use super::failovers::{
     AbandonSourceRequest, BeginSwitchRequest, DescribeCopiesRequest, DescribeSignsRequest,
     DescribeStopsRequest,
 };
+use super::permits::PermitRepairsRequest;
 use super::readiness::DescribeReadinessRequest;
 use super::states::{ReadMirrorStatesRequest, WriteMirrorStatesRequest};
 use super::views::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
@@ -87,6 +88,8 @@ impl MirrorRequest for DescribeReadinessRequest {}
 impl MirrorRequest for DescribeSignsRequest {}
 impl MirrorRequest for DescribeStopsRequest {}
 impl MirrorRequest for ListClusterMirrorsRequest {}
+/// The call that follows a permit logs the command.
+impl MirrorRequest for PermitRepairsRequest {}
 impl MirrorRequest for ReadMirrorStatesRequest {}
 impl MirrorRequest for ReportCommandRequest {}
 impl MirrorRequest for WriteMirrorStatesRequest {}

@@ -10,6 +10,7 @@ mod changing_calls;
 mod commands;
 mod epochs;
 mod failovers;
+mod permits;
 mod readiness;
 mod removals;
 mod states;
@@ -22,6 +23,7 @@ pub use self::changing_calls::*;
 pub use self::commands::*;
 pub use self::epochs::*;
 pub use self::failovers::*;
+pub use self::permits::*;
 pub use self::readiness::*;
 pub use self::removals::*;
 pub use self::states::*;
@@ -92,4 +94,5 @@ mirror_responses! {
     DescribeCopiesResponse
     DescribeSignsResponse
     ReportCommandResponse
+    PermitRepairsResponse
 }

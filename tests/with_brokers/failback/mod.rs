@@ -3,6 +3,7 @@
 
 mod compaction;
 mod existing_topics;
+mod kept_records;
 pub(crate) mod pairs;
 mod recreate;
 mod removal;

@@ -63,7 +63,7 @@ pub(crate) async fn wait_status(daemon: &mut Daemon, words: &str) -> String {
     .await
 }
 
-const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
+pub(crate) const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
@@ -141,6 +141,12 @@ async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
     let original = ids(a, &empty).await;
 
     produce(b, &empty, 0, &records(2, 1)).await;
+    wait_status(&mut forth, "permit the repair:").await;
+    done(
+        &mut forth,
+        &["recover", "--mirror", "test", "--topics", &empty],
+    )
+    .await;
     forth
         .wait_logged(&["destination topic recreated", &empty])
         .await;

@@ -214,7 +214,7 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
         "internal records of Kafka Streams",
         "read_committed",
         "schema id",
-        &format!("--delete --topic {rescue_topic}"),
+        &format!("--delete --topic '{}'", rescue_topic.replace('.', "[.]")),
     ] {
         assert!(printed.contains(words), "{words} in {printed}");
     }

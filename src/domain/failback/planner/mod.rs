@@ -18,6 +18,9 @@
 //!   has chosen the side.
 //! - The state topic of the pair is read, and the copy was not released by hand.
 //!
+//! A `Standby` is only as good as these records. So a truncation or a deletion must also pass the
+//! [gate](crate::gate), which keeps the data even if the direction is wrong.
+//!
 //! **The content of logs** gives a direction only to a topic that has none: a new topic with
 //! records that the other cluster lacks is copied there. Such a copy gets no `Standby` unless the
 //! commands agree.
@@ -30,8 +33,9 @@ use std::sync::Arc;
 
 use super::direction::{Phase, Position, Positions};
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
-use crate::side::BySide;
-use crate::state_topic::commands::{Commands, Promotion, Scope};
+use crate::side::{BySide, Side};
+use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
+use crate::state_topic::values::TopicValue;
 use crate::types::TopicId;
 
 /// The proof that no client is meant to use a topic at the destination.
@@ -121,6 +125,11 @@ pub struct TopicPlan {
     pub fence: Result<Standby, NoStandby>,
     /// The permission to cut or delete the destination topic.
     pub repair: Result<Standby, NoStandby>,
+    /// True if the copy follows a failover that has left the destination. That failover gives a
+    /// [permit](crate::state_topic::permit::Permit).
+    pub follows_failover: bool,
+    /// The site that has lost its records of the topic. The direction is a conflict then.
+    pub lost_records_at: Option<Side>,
     /// The record with which a new turn would begin; `None` unless the pair is known to leave the
     /// topic free.
     pub next_turn: Option<Commands>,
@@ -199,6 +208,7 @@ struct Topic<'s> {
     facts: &'s TopicFacts,
     positions: Positions,
     recorded: Direction,
+    lost_records_at: Option<Side>,
 }
 
 /// The facts about the whole pair that a single topic needs.
@@ -207,6 +217,11 @@ struct Pair<'s> {
     new_topics: Positions,
     new_direction: Direction,
     is_source_active: bool,
+    /// Clients use a topic at the destination, or may do so.
+    is_destination_active: bool,
+    /// A site of version 0.3.0 has made the source active for all topics. Such a site accepts no
+    /// command.
+    has_unrecorded_command: bool,
 }
 
 /// The direction, the next act and the permissions of each topic in the snapshot.
@@ -215,7 +230,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
     let topics: Vec<Topic<'_>> = snapshot
         .topics
         .values()
-        .map(|facts| Topic::new(facts, &new_topics))
+        .map(|facts| Topic::new(facts, &new_topics, snapshot))
         .collect();
 
     let pair = Pair {
@@ -225,6 +240,12 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         is_source_active: topics
             .iter()
             .any(|topic| topic.in_use() == Direction::Source),
+        is_destination_active: topics
+            .iter()
+            .any(|topic| matches!(topic.in_use(), Direction::Destination | Direction::Conflict)),
+        has_unrecorded_command: topics
+            .iter()
+            .any(|topic| topic.of_unrecorded_command_for_all() == Direction::Source),
     };
 
     let mut plan = Plan {
@@ -253,18 +274,27 @@ fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
     }
 }
 
-/// The cluster of the last command for all topics. The first start of a pair counts as such a
-/// command.
+/// The cluster of all topics. If both clusters have active topics, it is the cluster of the last
+/// command for all topics, and the first start of a pair counts as such a command.
 fn direction_of_new_topics(
     snapshot: &Snapshot,
     positions: &Positions,
     topics: &[Topic<'_>],
 ) -> Direction {
-    if topics
+    let recorded = positions.direction();
+    let of_all_topics = only_side(topics.iter().map(Topic::in_use));
+
+    // A conflict of single topics says nothing about the others.
+    let has_conflict = topics
         .iter()
-        .any(|topic| topic.recorded == Direction::Conflict)
-    {
+        .any(|topic| topic.recorded == Direction::Conflict);
+    if of_all_topics == Direction::Conflict || (has_conflict && recorded == Direction::Conflict) {
         return Direction::Conflict;
+    }
+
+    // The applications have moved, be it with one command or topic by topic.
+    if of_all_topics != Direction::Open && topics.iter().any(Topic::was_moved) {
+        return of_all_topics;
     }
 
     // Version 0.3.0 records a command for all topics only in the topics. A later command for all
@@ -274,19 +304,8 @@ fn direction_of_new_topics(
         return imported;
     }
 
-    let recorded = positions.direction();
-    if matches!(recorded, Direction::Source | Direction::Destination) {
+    if recorded != Direction::Open {
         return recorded;
-    }
-
-    // The records do not say it: the state is older than they are, or an operator has ended a
-    // conflict topic by topic.
-    let of_all_topics = only_side(topics.iter().map(Topic::in_use));
-    if of_all_topics != Direction::Open && topics.iter().any(Topic::was_moved) {
-        return of_all_topics;
-    }
-    if recorded == Direction::Conflict {
-        return Direction::Conflict;
     }
 
     match snapshot.link {
@@ -334,6 +353,16 @@ impl Pair<'_> {
             return None;
         }
 
+        // The command for all topics is recorded before the stops of its topics. Until the other
+        // site has accepted it, the topics may still show their old direction.
+        let has_unaccepted_own = positions.ours.own().is_some_and(|own| {
+            positions.direction() == Direction::Destination
+                && positions.theirs.seen_ms() != Some(own.time_ms)
+        });
+        if has_unaccepted_own && !self.has_unrecorded_command {
+            return None;
+        }
+
         let is_recorded =
             positions.ours.phase == Phase::Copying && positions.direction() == Direction::Source;
         if is_recorded && !positions.has_unaccepted_command() {
@@ -350,11 +379,14 @@ impl Pair<'_> {
 }
 
 impl<'s> Topic<'s> {
-    fn new(facts: &'s TopicFacts, new_topics: &Positions) -> Self {
+    fn new(facts: &'s TopicFacts, new_topics: &Positions, snapshot: &Snapshot) -> Self {
         let positions = Positions::of_topic(new_topics.link, facts).overridden_by(new_topics);
         let is_released =
             positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
-        let recorded = if is_released {
+
+        // The lost records can have had a later command, so the remaining ones decide nothing.
+        let lost_records_at = site_with_lost_records(facts, &positions, snapshot);
+        let recorded = if is_released || lost_records_at.is_some() {
             Direction::Conflict
         } else {
             positions.direction()
@@ -363,6 +395,7 @@ impl<'s> Topic<'s> {
             facts,
             positions,
             recorded,
+            lost_records_at,
         }
     }
 
@@ -436,10 +469,19 @@ impl<'s> Topic<'s> {
             _ => self.recorded,
         };
 
-        let fence = self.standby(pair);
-        let repair = match fence {
+        let standby = self.standby(pair);
+        let repair = match standby {
             // The operator has seen the records that this repair removes.
-            Err(NoStandby::NoCommand) if self.facts.is_repair_allowed => Ok(Standby(())),
+            Err(NoStandby::NoCommand) if self.facts.has_permit => Ok(Standby(())),
+            permission => permission,
+        };
+
+        // While both clusters have clients, the default for new topics can be wrong for this one.
+        // A new fence would then lock its application out.
+        let record = self.facts.destination.record.as_ref();
+        let is_by_default = !self.was_moved() && !record.is_some_and(TopicValue::denies_writes);
+        let fence = match standby {
+            Ok(_) if pair.is_destination_active && is_by_default => Err(NoStandby::NoCommand),
             permission => permission,
         };
 
@@ -450,11 +492,36 @@ impl<'s> Topic<'s> {
             phase_of_pair: self.positions.theirs.phase,
             fence,
             repair,
+            follows_failover: self.follows_failover(act),
+            lost_records_at: self.lost_records_at,
             next_turn: self.next_turn(),
             needs_logs: self.needs_logs(pair),
             source_command: theirs.own().or_else(|| pair.new_topics.theirs.own()),
             destination_command: ours.own().or_else(|| pair.new_topics.ours.own()),
         }
+    }
+
+    /// True if a failover has made the topic writable at the source, and the mirror copies it for
+    /// that reason. An operator's `start` has a preview and a permit of its own.
+    fn follows_failover(&self, act: Act) -> bool {
+        let Positions { link, ours, theirs } = self.positions;
+        let is_copied = act == Act::Claim || (act == Act::Copy && ours.phase == Phase::Copying);
+        if !is_copied || self.facts.is_chosen || theirs.phase != Phase::Stopped {
+            return false;
+        }
+
+        // A mutual pair has checked this before its claim.
+        let is_topic_that_was_left = link == Link::Mutual
+            || theirs.copied_from.is_zero()
+            || is_known(self.facts.destination.log, &[theirs.copied_from]);
+
+        let was_failover = match theirs.own() {
+            Some(command) => command.cause == PromotionCause::Failover,
+            // Version 0.3.0 and mirrors without a pair record no command. The record of a switch
+            // stays through later turns, so it explains only the first stop.
+            None => !(self.facts.source.is_in_last_switch && theirs.turn <= 1),
+        };
+        is_topic_that_was_left && was_failover
     }
 
     /// The content of a log matters until a mirror has had the topic, or until the first start of
@@ -700,6 +767,32 @@ impl<'s> Topic<'s> {
             new,
         })
     }
+}
+
+/// The site that has lost its records of a topic, although its cluster still has that topic.
+fn site_with_lost_records(
+    facts: &TopicFacts,
+    positions: &Positions,
+    snapshot: &Snapshot,
+) -> Option<Side> {
+    // Only the records of a mirror that has run as a pair can be missed.
+    if !positions.link.counts_turns() {
+        return None;
+    }
+
+    let sites = BySide {
+        source: &facts.source,
+        destination: &facts.destination,
+    };
+    let positions = BySide {
+        source: &positions.theirs,
+        destination: &positions.ours,
+    };
+    Side::BOTH.into_iter().find(|side| {
+        let remaining = positions[side.other()];
+        is_known(sites[*side].log, &[remaining.copied_from])
+            && remaining.has_outlived(positions[*side], snapshot.state_topics[*side])
+    })
 }
 
 /// True if the records know the listed topic. A cluster without topic ids has only the name.

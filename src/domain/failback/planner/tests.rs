@@ -9,6 +9,7 @@ use super::WaitCause::{
 use super::*;
 use crate::failback::direction::topic_after_command;
 use crate::failback::snapshot::Site;
+use crate::failback::snapshot::StateTopic;
 use crate::state_topic::commands::PromotionCause;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
@@ -93,6 +94,7 @@ fn snapshot(link: Link, topic: TopicFacts) -> Snapshot {
         destination_commands: None,
         first_active: Direction::Open,
         is_switching_all: false,
+        state_topics: BySide::default(),
     }
 }
 
@@ -508,9 +510,199 @@ fn only_a_command_and_known_facts_make_a_standby() {
     }
 
     let recovered = TopicFacts {
-        is_repair_allowed: true,
+        has_permit: true,
         ..of_empty_topic
     };
     let planned = plan_topic(Link::Mutual, recovered);
     assert!(planned.repair.is_ok() && planned.fence.is_err());
+}
+
+fn with_command(mut site: Site, commands: Commands) -> Site {
+    site.commands = Some(commands);
+    site
+}
+
+/// A topic that a switch has made active at the source, and that the mirror copies.
+fn switched_to_source() -> TopicFacts {
+    let mut topic = facts(Some(copying(2)), Some(stopped_there(1)));
+    let mut switch = command(1, 10, None);
+    switch.own.as_mut().unwrap().cause = PromotionCause::Switch;
+    topic.source = with_command(topic.source, switch);
+    topic
+}
+
+fn declared_on_both() -> TopicFacts {
+    with_logs(
+        facts(None, None),
+        log(SOURCE, false),
+        log(DESTINATION, false),
+    )
+}
+
+/// A pair whose first start has made the source the standby of new topics.
+fn begun_at_destination(topics: Vec<(&str, TopicFacts)>) -> Plan {
+    plan(&Snapshot {
+        topics: topics
+            .into_iter()
+            .map(|(name, facts)| (name.into(), facts))
+            .collect(),
+        source_commands: Some(Commands {
+            turn: 1,
+            ..Commands::default()
+        }),
+        ..snapshot(Link::Mutual, TopicFacts::default())
+    })
+}
+
+#[test]
+fn new_topics_follow_topics_that_have_all_moved_by_name() {
+    let planned = begun_at_destination(vec![
+        ("moved", switched_to_source()),
+        ("new", declared_on_both()),
+    ]);
+
+    assert_eq!(planned.new_topics, Direction::Source);
+    assert_eq!(planned.topics["new"].act, Act::Claim);
+    let recorded = planned
+        .updates
+        .iter()
+        .find(|update| update.scope == Scope::NewTopics);
+    assert_eq!(recorded.map(|update| update.new.turn), Some(2));
+}
+
+#[test]
+fn a_default_sets_no_fence_while_both_clusters_have_active_topics() {
+    let fence_beside = |other: TopicFacts| {
+        let planned = plan(&Snapshot {
+            topics: [
+                ("new".into(), facts(Some(copying(1)), None)),
+                ("other".into(), other),
+            ]
+            .into(),
+            destination_commands: Some(Commands {
+                turn: 1,
+                ..Commands::default()
+            }),
+            ..snapshot(Link::Mutual, TopicFacts::default())
+        });
+        planned.topics["new"].fence.err()
+    };
+
+    assert_eq!(fence_beside(facts(Some(copying(1)), None)), None);
+    assert_eq!(
+        fence_beside(facts(Some(stopped_here(1)), None)),
+        Some(NoStandby::NoCommand)
+    );
+}
+
+#[test]
+fn one_topic_in_conflict_does_not_block_new_topics() {
+    let mut released = facts(Some(copying(1)), None);
+    released.held_configs = HeldConfigs::Removed;
+    let new = with_logs(facts(None, None), log(SOURCE, true), Log::Absent);
+    let topics = [
+        ("released", released),
+        ("copied", facts(Some(copying(1)), None)),
+        ("new", new),
+    ];
+
+    let planned = plan(&Snapshot {
+        topics: topics.map(|(name, facts)| (name.into(), facts)).into(),
+        destination_commands: Some(Commands {
+            turn: 1,
+            ..Commands::default()
+        }),
+        ..snapshot(Link::Mutual, TopicFacts::default())
+    });
+
+    assert_eq!(planned.topics["released"].direction, Direction::Conflict);
+    assert_eq!(planned.topics["new"].act, Act::Claim);
+}
+
+#[test]
+fn a_site_that_has_lost_its_records_waits() {
+    let stopped_at_source = |turn, seen_ms| {
+        let mut topic = facts(None, Some(stopped_there(turn)));
+        topic.source = with_command(topic.source, command(turn, 10, seen_ms));
+        snapshot(Link::Mutual, topic)
+    };
+    let outcome = |snapshot: &Snapshot| {
+        let planned = plan(snapshot).topics["t"];
+        (planned.act, planned.lost_records_at)
+    };
+    let waits = (Wait(WaitCause::Conflict), Some(Side::Destination));
+
+    let mut first_failover = stopped_at_source(1, None);
+    assert_eq!(outcome(&first_failover), (Act::Claim, None));
+
+    first_failover.state_topics.destination = StateTopic::Replaced;
+    assert_eq!(outcome(&first_failover), waits);
+
+    let after_a_command_of_this_site = stopped_at_source(2, Some(5));
+    assert_eq!(outcome(&after_a_command_of_this_site), waits);
+}
+
+#[test]
+fn only_a_failover_gives_a_permit() {
+    let without_command = || facts(Some(copying(2)), Some(stopped_there(1)));
+    let mut failover = without_command();
+    failover.source = with_command(failover.source, command(1, 10, None));
+    let chosen = TopicFacts {
+        is_chosen: true,
+        ..failover.clone()
+    };
+    let mut old_switch = without_command();
+    old_switch.source.is_in_last_switch = true;
+
+    let cases = [
+        ("a failover", failover, true),
+        ("a stop of version 0.3.0", without_command(), true),
+        ("a switch", switched_to_source(), false),
+        ("a switch of version 0.3.0", old_switch, false),
+        ("a start by an operator", chosen, false),
+        ("the first start", facts(Some(copying(1)), None), false),
+    ];
+    for (case, topic, gives_permit) in cases {
+        assert_eq!(
+            plan_topic(Link::Mutual, topic).follows_failover,
+            gives_permit,
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_failover_of_a_topic_that_a_switch_has_made_active_is_needless() {
+    let switched = switched_to_source();
+    let mut seen_from_source = facts(Some(stopped_here(1)), Some(copying(2)));
+    seen_from_source.destination.commands = switched.source.commands;
+
+    let recorded = topic_after_command(
+        Link::Mutual,
+        &seen_from_source,
+        PromotionCause::Failover,
+        20,
+    );
+
+    assert_eq!(
+        recorded.own.map(|own| own.cause),
+        Some(PromotionCause::NeedlessFailover)
+    );
+}
+
+#[test]
+fn a_site_that_was_known_to_have_no_records_causes_no_conflict_after_a_switch() {
+    let mut topic = facts(Some(stopped_here(3)), None);
+    topic.destination.commands = Some(command(3, 20, Some(10)));
+    let mut after_switch = snapshot(Link::Mutual, topic);
+    assert_eq!(
+        plan(&after_switch).topics["t"].direction,
+        Direction::Conflict
+    );
+
+    after_switch.state_topics.source = StateTopic::Same;
+    assert_eq!(
+        plan(&after_switch).topics["t"].direction,
+        Direction::Destination
+    );
 }

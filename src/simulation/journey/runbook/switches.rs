@@ -534,12 +534,11 @@ impl<'w> Operator<'w> {
         if settings.on_divergence == "fail" {
             return;
         }
-        // After an earlier repair, or while the producer has written, the topic waits for the
-        // operator.
+        // No permit covers these records, so the topic waits for the operator.
         self.repeat_until_ok(async || {
             let rows = self.describe(self.copying()).await;
             self.remove_obstacles(self.copying(), &rows).await;
-            let names_remedy = |row: &Value| super::reason(row).contains("move its producers");
+            let names_remedy = |row: &Value| super::reason(row).contains("truemirror recover");
             if rows.iter().any(names_remedy) {
                 self.repeat_command(self.copying(), "recover --all --yes", Outcome::is_done)
                     .await;

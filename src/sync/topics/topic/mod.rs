@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};
 use truemirror_domain::types::TopicId;
@@ -142,6 +142,16 @@ impl Topic {
     pub(super) fn states(&self, context: &Context) -> impl Iterator<Item = PartitionValue> {
         (0..self.entry.partitions)
             .map(|index| context.partition(&self.name, index).unwrap_or_default())
+    }
+
+    /// True if the owner of each partition has compared both logs and copies on. A resumed
+    /// partition is MIRRORING before its comparison, so it proves nothing.
+    pub(super) fn is_found_equal(&self, context: &Context) -> bool {
+        let is_equal = |value: PartitionValue| {
+            value.state == PartitionState::Mirroring
+                && value.previous_state != PartitionState::Paused
+        };
+        self.ready && self.states(context).all(is_equal)
     }
 
     /// Queues a step. No other step of the topic may wait or run.

@@ -1,0 +1,164 @@
+//! The one gate for everything that can destroy records. Must not read a log.
+//!
+//! The gate does not trust the direction of a topic. It asks only which records an act would remove
+//! that the other cluster does not have, and then lets the act pass, has these records rescued
+//! first, or keeps them. A number that is unknown counts as records.
+//!
+//! Two kinds of records may go without a rescue: those below a log start that the active cluster
+//! has advanced while it was active, and those that `rescue = false` gives up.
+
+use std::ops::Range;
+
+/// The proof that an act has passed the gate. Only this file can make it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clearance(());
+
+/// An act that can destroy records, with the facts about these records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destruction {
+    /// A repair deletes or truncates a topic.
+    Repair {
+        /// The records that only this cluster has, and that no permit covers.
+        unpermitted_records: u64,
+        /// `mirror.policy.rescue`
+        rescues: bool,
+    },
+    /// A copy follows the log start of its source.
+    LogStart {
+        source_start: i64,
+        /// See [`kept_below`].
+        kept_below: i64,
+    },
+    /// A topic gets a `retention.bytes`, or an operator is told to set it.
+    SizeLimit {
+        limit: i64,
+        /// The lowest limit under which the topic keeps the records that its original would keep.
+        needed: i64,
+    },
+    /// An operator is told to delete a topic.
+    AdvisedDeletion {
+        /// An upper bound of the records that only this topic has; `None` if it is unknown.
+        own_records: Option<u64>,
+    },
+}
+
+/// The decision of the gate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Passage {
+    Open(Clearance),
+    /// The records must be in a rescue topic first.
+    AfterRescue(RescueDue),
+    /// The records stay.
+    Closed,
+}
+
+/// An act that waits for its rescue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RescueDue(());
+
+impl RescueDue {
+    /// All in-sync replicas of the rescue topic have the records now.
+    pub const fn rescued(self) -> Clearance {
+        Clearance(())
+    }
+}
+
+impl Destruction {
+    pub const fn passage(self) -> Passage {
+        let is_harmless = match self {
+            Self::Repair {
+                unpermitted_records: 0,
+                rescues: true,
+            } => {
+                return Passage::AfterRescue(RescueDue(()));
+            }
+            Self::Repair {
+                unpermitted_records,
+                ..
+            } => unpermitted_records == 0,
+            Self::LogStart {
+                source_start,
+                kept_below,
+            } => source_start > kept_below,
+            Self::SizeLimit { limit, needed } => limit >= needed,
+            Self::AdvisedDeletion { own_records } => matches!(own_records, Some(0)),
+        };
+
+        if is_harmless {
+            Passage::Open(Clearance(()))
+        } else {
+            Passage::Closed
+        }
+    }
+
+    /// The clearance for an act that can have no rescue; `None` if the records must stay.
+    pub const fn clearance(self) -> Option<Clearance> {
+        match self.passage() {
+            Passage::Open(clearance) => Some(clearance),
+            Passage::AfterRescue(_) | Passage::Closed => None,
+        }
+    }
+}
+
+/// The offset below which only a `copy` has records, because its source started at `active_from`
+/// when it became the active cluster. The source lost these records as a standby, so neither its
+/// applications nor its retention have given them up. 0 if the copy has no such record.
+pub fn kept_below(active_from: i64, copy: Range<i64>) -> i64 {
+    if copy.start < active_from && !copy.is_empty() {
+        active_from.min(copy.end)
+    } else {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_removes_only_permitted_records_and_rescues_them_first() {
+        let passage = |unpermitted_records, rescues| {
+            Destruction::Repair {
+                unpermitted_records,
+                rescues,
+            }
+            .passage()
+        };
+
+        assert!(matches!(passage(0, true), Passage::AfterRescue(_)));
+        assert!(matches!(passage(0, false), Passage::Open(_)));
+        assert_eq!(passage(1, true), Passage::Closed);
+        assert_eq!(passage(1, false), Passage::Closed);
+    }
+
+    #[test]
+    fn a_copy_follows_only_a_log_start_that_the_active_cluster_has_advanced() {
+        let cases = [
+            ("both started alike", 40, 40..120, 50, true),
+            (
+                "the source lost records as a standby",
+                100,
+                0..120,
+                100,
+                false,
+            ),
+            ("its retention has moved on since", 100, 0..120, 101, true),
+            ("the copy is empty", 100, 0..0, 100, true),
+        ];
+        for (case, active_from, copy, source_start, follows) in cases {
+            let trim = Destruction::LogStart {
+                source_start,
+                kept_below: kept_below(active_from, copy),
+            };
+            assert_eq!(trim.clearance().is_some(), follows, "{case}");
+        }
+    }
+
+    #[test]
+    fn no_deletion_is_advised_for_own_records_or_for_an_unknown_number() {
+        for (own_records, is_advised) in [(Some(0), true), (Some(27), false), (None, false)] {
+            let advice = Destruction::AdvisedDeletion { own_records };
+            assert_eq!(advice.clearance().is_some(), is_advised, "{own_records:?}");
+        }
+    }
+}

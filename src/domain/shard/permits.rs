@@ -1,0 +1,182 @@
+//! Records the permits of repairs, and the facts about a log that must be noted once after its
+//! cluster has changed its role. Must not decide whether a repair may run.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Draft;
+use crate::state_topic::log_offsets::LogOffsets;
+use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::permit::{Grantor, Permit};
+use crate::state_topic::state::DesiredState;
+use crate::types::TopicId;
+
+impl Draft<'_> {
+    fn permit(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&Permit> {
+        self.note(&NoteKind::RepairAllowed.of(mirror, topic))?
+            .permit()
+    }
+
+    /// Gives the permit of a failover for these `log_ends`, at most once in the `turn` that follows
+    /// this failover. So a producer that writes later cannot get its records covered.
+    #[doc(hidden)]
+    pub fn note_return(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        turn: i32,
+        log_ends: LogOffsets,
+    ) {
+        let is_in_turn = self
+            .topic(mirror, topic)
+            .is_some_and(|record| record.turn == turn && record.desired != DesiredState::Stopped);
+        let has_note = |kind: NoteKind| self.note(&kind.of(mirror, topic)).is_some();
+        if !is_in_turn || has_note(NoteKind::Returned) {
+            return;
+        }
+
+        // Version 0.4.0 can have made the repair of this failover before an upgrade.
+        let is_repaired = has_note(NoteKind::Repaired);
+        let has_permit = self
+            .permit(mirror, topic)
+            .is_some_and(|permit| permit.log_ends.topic == log_ends.topic);
+        if !is_repaired && !has_permit {
+            let grantor = Grantor::Failover;
+            self.set_note(
+                mirror,
+                topic,
+                Note::RepairAllowed(Permit { grantor, log_ends }),
+            );
+        }
+        self.set_note(mirror, topic, Note::Returned);
+    }
+
+    /// Limits a permit to the records that a truncation has left. A producer could otherwise write
+    /// new records at covered offsets.
+    #[doc(hidden)]
+    pub fn narrow_permit(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        new_ends: &BTreeMap<i32, i64>,
+    ) {
+        if let Some(mut permit) = self.permit(mirror, topic).cloned() {
+            permit
+                .log_ends
+                .lower_to(new_ends.iter().map(|(index, end)| (*index, *end)));
+            self.set_note(mirror, topic, Note::RepairAllowed(permit));
+        }
+    }
+
+    /// Removes a permit, unless an operator has given another one meanwhile.
+    #[doc(hidden)]
+    pub fn end_permit(&mut self, mirror: &Arc<str>, topic: &Arc<str>, permit: &Permit) {
+        if self.permit(mirror, topic) == Some(permit) {
+            self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
+        }
+    }
+
+    pub(super) fn remove_permit_unless_for(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+    ) {
+        let permit = self.permit(mirror, topic);
+        if permit.is_some_and(|permit| permit.log_ends.of_topic(topic_id).is_none()) {
+            self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
+        }
+    }
+
+    /// Records the log starts of a stopped topic, once for each stop.
+    #[doc(hidden)]
+    pub fn note_active_from(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        log_starts: LogOffsets,
+    ) {
+        let is_stopped = self
+            .topic(mirror, topic)
+            .is_some_and(|record| record.desired == DesiredState::Stopped);
+        if is_stopped && self.note(&NoteKind::ActiveFrom.of(mirror, topic)).is_none() {
+            self.set_note(mirror, topic, Note::ActiveFrom(log_starts));
+        }
+    }
+
+    /// Adds lost offsets to those that no operator has acknowledged yet. The losses of one
+    /// partition become one range.
+    #[doc(hidden)]
+    pub fn note_expired(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        lost: BTreeMap<i32, Range<i64>>,
+    ) {
+        let noted = self.note(&NoteKind::Expired.of(mirror, topic));
+        let mut ranges = noted.and_then(Note::expired).cloned().unwrap_or_default();
+        for (index, range) in lost {
+            let merged = ranges.entry(index).or_insert_with(|| range.clone());
+            *merged = merged.start.min(range.start)..merged.end.max(range.end);
+        }
+        self.set_note(mirror, topic, Note::Expired(ranges));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::{Shard, TopicChange};
+
+    const TOPIC_ID: TopicId = TopicId([7; 16]);
+
+    fn ends(end: i64) -> LogOffsets {
+        LogOffsets::new(TOPIC_ID, [(0, end)].into())
+    }
+
+    #[test]
+    fn a_failover_gives_one_permit_for_the_first_ends_of_its_turn() {
+        let mirror = Arc::from("m");
+        let topic = Arc::from("t");
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        draft.begin_topic(&mirror, &topic);
+        let covered = |draft: &Draft<'_>| {
+            draft
+                .permit(&mirror, &topic)
+                .map(|permit| permit.log_ends.clone())
+        };
+
+        draft.note_return(&mirror, &topic, 1, ends(100));
+        assert_eq!(covered(&draft), None, "the turn has ended");
+
+        draft.note_return(&mirror, &topic, 0, ends(100));
+        draft.note_return(&mirror, &topic, 0, ends(120));
+        assert_eq!(covered(&draft), Some(ends(100)));
+
+        draft.narrow_permit(&mirror, &topic, &[(0, 80)].into());
+        assert_eq!(covered(&draft), Some(ends(80)));
+
+        let permit = draft.permit(&mirror, &topic).cloned().unwrap();
+        draft.end_permit(&mirror, &topic, &permit);
+        draft.note_return(&mirror, &topic, 0, ends(120));
+        assert_eq!(covered(&draft), None, "the logs have been equal");
+    }
+
+    #[test]
+    fn a_stop_ends_a_permit() {
+        let mirror = Arc::from("m");
+        let topic = Arc::from("t");
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        draft.begin_topic(&mirror, &topic);
+        draft.note_return(&mirror, &topic, 0, ends(100));
+
+        draft
+            .change_topic(&mirror, &topic, TopicChange::Stop, None)
+            .unwrap();
+
+        assert_eq!(draft.permit(&mirror, &topic), None);
+    }
+}

@@ -1,0 +1,74 @@
+//! Handles the call with which a command permits the repairs of a pair. Must not decide whether a
+//! repair may run.
+
+use std::sync::Arc;
+
+use tracing::info;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::permit::{Grantor, Permit};
+use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse, TopicLogEnds};
+
+use super::call_error::CallError;
+use super::mirror_service::MirrorService;
+
+impl MirrorService {
+    pub(super) async fn permit(
+        &self,
+        request: PermitRepairsRequest,
+    ) -> Result<PermitRepairsResponse, CallError> {
+        let mirror = &request.mirror_name;
+        self.check_mirror_exists(mirror)?;
+        if !request.permits.is_empty() {
+            self.store_permits(&request).await?;
+        }
+
+        let Some(pairing) = self.states.pairing(mirror) else {
+            return Ok(PermitRepairsResponse::default());
+        };
+        let mut response = PermitRepairsResponse {
+            needs_permits: true,
+            ..PermitRepairsResponse::default()
+        };
+        if !request.described_topics.is_empty() {
+            let log_ends = pairing.read_log_ends(&request.described_topics).await;
+            let topics = log_ends
+                .into_iter()
+                .map(|(name, ends)| TopicLogEnds::new(name, ends));
+            response.log_ends = topics.collect();
+        }
+        Ok(response)
+    }
+
+    /// Stores the permits at the coordinator of the mirror. A request is forwarded only once.
+    async fn store_permits(&self, request: &PermitRepairsRequest) -> Result<(), CallError> {
+        let mirror = &request.mirror_name;
+        let forwarded = PermitRepairsRequest {
+            described_topics: Vec::new(),
+            forwarded: true,
+            ..request.clone()
+        };
+        if !request.forwarded
+            && let Some(response) = self.states.forward(mirror, &forwarded).await
+        {
+            let response = response?;
+            return response.error_code.ok().map_err(|code| CallError {
+                code,
+                message: response.error_message,
+            });
+        }
+
+        let notes = request.permits.iter().map(|topic| {
+            let permit = Permit {
+                grantor: Grantor::Operator,
+                log_ends: topic.log_ends(),
+            };
+            (Arc::clone(&topic.topic_name), Note::RepairAllowed(permit))
+        });
+        self.states.set_each_note(mirror, notes.collect()).await?;
+
+        for permit in &request.permits {
+            info!(%mirror, topic = ?permit.topic_name, "an operator has permitted the repair");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! Takes a deletion or a truncation through the [gate](truemirror_domain::gate): finds its permit,
+//! and counts the records that the permit does not cover. Must not remove or rescue a record.
+
+use std::sync::Arc;
+
+use truemirror_coordinator::Pairing;
+use truemirror_domain::failback::planner::{NoStandby, Plan, Standby};
+use truemirror_domain::failback::restraint::{Restraint, no_permit};
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Permit;
+use truemirror_removal::Subject;
+
+use super::context::Context;
+use super::role_changes::note_returns;
+use super::step_error::{RepairError, StepError};
+
+/// A repair that the gate has not refused.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Admitted {
+    /// `rescue = false` gives the records up.
+    Now(Clearance),
+    AfterRescue(RescueDue),
+}
+
+fn wait(reason: String) -> RepairError {
+    RepairError::Retriable(StepError::Waiting(reason))
+}
+
+async fn current_plan(context: &Context, pairing: &Pairing) -> Result<Plan, RepairError> {
+    let plan = Box::pin(context.states.current_plan(pairing)).await;
+    plan.map_err(|error| wait(error.to_string()))
+}
+
+/// Gets the proof that the topic is a standby, which a truncation and a deletion demand.
+pub(super) async fn prove_standby(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Standby, RepairError> {
+    let Some(pairing) = &context.pairing else {
+        return Ok(Standby::without_pair());
+    };
+    let plan = current_plan(context, pairing).await?;
+
+    let permission = plan.topics.get(topic).map(|planned| planned.repair);
+    match permission.unwrap_or(Err(NoStandby::NotCopied)) {
+        Ok(standby) => Ok(standby),
+        // New topics have no direction during a conflict. They get it back when the conflict ends.
+        Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
+            "the pair has a conflict; truemirror status shows it".to_owned(),
+        )),
+        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(Restraint::NoCommand.words())),
+        Err(NoStandby::Unread | NoStandby::NotCopied) => Err(wait(format!(
+            "truemirror does not know yet that {} is the standby of this topic",
+            pairing.names.destination
+        ))),
+    }
+}
+
+/// Asks the gate whether a repair may remove the records from these offsets on.
+pub(super) async fn admit(
+    context: &Context,
+    subject: &Subject<'_>,
+    rescue_starts: &[(i32, i64)],
+) -> Result<Admitted, RepairError> {
+    // Without a pair, `on_divergence` in the configuration permits every repair.
+    let mut unpermitted_records = 0;
+    if let Some(pairing) = &context.pairing {
+        let covered = covered_ends(context, pairing, subject).await?;
+        unpermitted_records = Box::pin(subject.own_records(rescue_starts, &covered)).await?;
+    }
+
+    let repair = Destruction::Repair {
+        unpermitted_records,
+        rescues: context.settings.rescue,
+    };
+    match repair.passage() {
+        Passage::Open(clearance) => Ok(Admitted::Now(clearance)),
+        Passage::AfterRescue(due) => Ok(Admitted::AfterRescue(due)),
+        Passage::Closed => {
+            let clusters = subject.clusters.map(|cluster| cluster.name());
+            Err(RepairError::Fatal(no_permit(unpermitted_records, clusters)))
+        }
+    }
+}
+
+/// The log ends up to which the destination topic has a permit; empty without one.
+async fn covered_ends(
+    context: &Context,
+    pairing: &Pairing,
+    subject: &Subject<'_>,
+) -> Result<OffsetsByPartition, RepairError> {
+    let topic = subject.name;
+
+    // A repair can be due before the reconciler has noted the permit of a failover.
+    if context
+        .read_note(topic, NoteKind::Returned)
+        .await?
+        .is_none()
+    {
+        Box::pin(note_returns(context, pairing, vec![Arc::clone(topic)])).await?;
+    }
+
+    let permit = read_permit(context, topic).await?;
+    let topic_id = subject.topics.destination.topic_id;
+    let covered = permit.and_then(|permit| permit.log_ends.of_topic(topic_id).cloned());
+    Ok(covered.unwrap_or_default())
+}
+
+pub(super) async fn read_permit(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Option<Permit>, StepError> {
+    let note = context.read_note(topic, NoteKind::RepairAllowed).await?;
+    Ok(note.as_ref().and_then(Note::permit).cloned())
+}
+
+/// Takes note of a truncation that has left these log `ends`. The permit of a pair stays for the
+/// remaining records until both logs are equal. Without a pair, `recover` allows a single repair.
+pub(super) async fn use_permit(
+    context: &Context,
+    topic: &Arc<str>,
+    ends: OffsetsByPartition,
+) -> Result<(), StepError> {
+    if context.pairing.is_none() {
+        return context.remove_note(topic, NoteKind::RepairAllowed).await;
+    }
+    Ok(context
+        .states
+        .narrow_permit(&context.mirror, Arc::clone(topic), ends)
+        .await?)
+}

@@ -1,0 +1,225 @@
+//! Notes the facts about the destination's logs that count only right after a switch or a failover,
+//! and ends the permits of repairs. Must not change a topic.
+//!
+//! | Event | Note |
+//! |---|---|
+//! | the destination becomes active | its log starts, below which the other cluster keeps records |
+//! | it returns after a failover | the permit for the log ends that it has then |
+//! | both logs are equal | the permit ends |
+//! | the source of a pair shows its state topic | the id of that topic, so that its loss shows |
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::sleep;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::{Plan, TopicPlan};
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::short_id::ShortId;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::current_offsets;
+
+use super::context::Context;
+use super::events::{Effect, Effects, Event};
+use super::schedule::RETRIES;
+use super::step_error::StepError;
+use super::table::TopicTable;
+
+#[derive(Debug, Default)]
+pub(super) struct RoleChanges {
+    is_writing: bool,
+}
+
+/// The notes that the state topic lacks.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct DueNotes {
+    activated: Vec<Arc<str>>,
+    returned: Vec<Arc<str>>,
+    used_permits: BTreeMap<Arc<str>, Permit>,
+    other_state_topic: Option<ShortId>,
+}
+
+impl RoleChanges {
+    /// Only the mirror's coordinator may call this.
+    pub(super) fn check(
+        &mut self,
+        context: &Arc<Context>,
+        topics: &TopicTable,
+        plan: Option<&Plan>,
+        effects: &mut Effects,
+    ) {
+        if self.is_writing {
+            return;
+        }
+
+        let mut due = DueNotes {
+            activated: activated_topics(context, topics),
+            ..DueNotes::default()
+        };
+        if let Some((pairing, plan)) = context.pairing.as_ref().zip(plan) {
+            due.returned = returned_topics(context, plan);
+            due.used_permits = used_permits(context, topics);
+            due.other_state_topic = unnoted_state_topic(context, pairing, plan);
+        }
+        if due == DueNotes::default() {
+            return;
+        }
+
+        self.is_writing = true;
+        let context = Arc::clone(context);
+        effects.push(Effect::run(async move {
+            // The pause is here, because the reconciler's other checks must not wait for it.
+            if Box::pin(write(&context, due)).await.is_err() {
+                sleep(RETRIES.cap).await;
+            }
+            Event::RoleChangesNoted
+        }));
+    }
+
+    pub(super) fn on_written(&mut self) {
+        self.is_writing = false;
+    }
+}
+
+/// The stopped topics whose log starts are not noted yet.
+fn activated_topics(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
+    let noted = context
+        .states
+        .model()
+        .noted_topics(NoteKind::ActiveFrom, &context.mirror);
+    let stopped = context.pick(|record| (record.desired == DesiredState::Stopped).then_some(()));
+
+    let is_due = |name: &Arc<str>| {
+        !noted.contains(name) && topics.get(name).is_some_and(|topic| topic.is_ready())
+    };
+    stopped.into_keys().filter(is_due).collect()
+}
+
+const fn awaits_permit(planned: &TopicPlan) -> bool {
+    planned.follows_failover && matches!(planned.phase, Phase::Copying)
+}
+
+/// The topics whose turn follows a failover, and that have not had its permit.
+fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
+    let noted = context
+        .states
+        .model()
+        .noted_topics(NoteKind::Returned, &context.mirror);
+    let topics = plan.topics.iter();
+    topics
+        .filter(|(name, planned)| awaits_permit(planned) && !noted.contains(*name))
+        .map(|(name, _)| Arc::clone(name))
+        .collect()
+}
+
+/// The permits of the topics whose logs are equal.
+fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Permit> {
+    let model = context.states.model();
+    let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
+    permits.retain(|name, _| {
+        topics
+            .get(name)
+            .is_some_and(|topic| topic.is_found_equal(context))
+    });
+    permits
+}
+
+/// The id of the source's state topic, if the note lacks it. An outdated note stays while it is the
+/// evidence that the source has lost its records of a topic.
+fn unnoted_state_topic(context: &Context, pairing: &Pairing, plan: &Plan) -> Option<ShortId> {
+    let listed = pairing.source_state_topic()?;
+    let key = NoteKind::OtherStateTopic.of_mirror(&context.mirror);
+    let model = context.states.model();
+
+    let is_noted = model.note(&key) == Some(Note::OtherStateTopic(listed));
+    let is_evidence = plan
+        .topics
+        .values()
+        .any(|topic| topic.lost_records_at.is_some());
+    // Nothing would remove the note of a mirror that has no record.
+    let has_record = model.mirror(&context.mirror).is_some();
+    let has_pair_run = !matches!(plan.link, Link::Unreadable | Link::NeverRan);
+    (has_pair_run && has_record && !is_noted && !is_evidence).then_some(listed)
+}
+
+/// Writes all notes that it can, and fails if one is still due.
+async fn write(context: &Context, due: DueNotes) -> Result<(), StepError> {
+    let mirror = &context.mirror;
+    if !due.used_permits.is_empty() {
+        context.states.end_permits(mirror, due.used_permits).await?;
+    }
+    if let Some(id) = due.other_state_topic {
+        context
+            .set_note(&Arc::default(), Note::OtherStateTopic(id))
+            .await?;
+    }
+
+    let starts_noted = note_log_starts(context, &due.activated).await;
+    if let Some(pairing) = &context.pairing
+        && !due.returned.is_empty()
+    {
+        note_returns(context, pairing, due.returned).await?;
+    }
+    starts_noted
+}
+
+async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), StepError> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+
+    let starts = current_offsets(&context.destination, topics, OffsetKind::LogStart).await?;
+    let are_all_read = starts.len() == topics.len();
+    context
+        .states
+        .note_active_from(&context.mirror, starts)
+        .await?;
+    if !are_all_read {
+        return Err(StepError::Waiting(
+            "a leader has not reported its log start".into(),
+        ));
+    }
+    Ok(())
+}
+
+/// Gives the permit of a failover to those of `topics` whose turn follows one. Fails if the log
+/// ends of such a topic are unknown.
+pub(super) async fn note_returns(
+    context: &Context,
+    pairing: &Pairing,
+    mut topics: Vec<Arc<str>>,
+) -> Result<(), StepError> {
+    // The turns are read before the plan, so a permit cannot pass into a later turn.
+    let turns = context.pick(|record| Some(record.turn));
+    let plan = Box::pin(context.states.current_plan(pairing)).await;
+    let plan = plan.map_err(|error| StepError::Waiting(error.to_string()))?;
+    topics.retain(|name| plan.topics.get(name).is_some_and(awaits_permit));
+    if topics.is_empty() {
+        return Ok(());
+    }
+
+    let mut returns = Vec::new();
+    for (name, log_ends) in pairing.read_log_ends(&topics).await {
+        if let Some(turn) = turns.get(&name) {
+            let covered = pairing.covered_by_failover(&name, log_ends);
+            returns.push((name, *turn, covered));
+        }
+    }
+
+    let are_all_read = returns.len() == topics.len();
+    context
+        .states
+        .note_returns(&context.mirror, returns)
+        .await?;
+    if !are_all_read {
+        return Err(StepError::Waiting(format!(
+            "a leader on {} has not reported its log end",
+            pairing.names.destination
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! On real Kafka, a pair keeps the records that only one cluster has: through repairs, log starts,
+//! retention and the commands that `status` prints.
+
+use super::pairs::{RECREATE, start_pair, wait_standing_by, wait_status};
+use super::round_trips::ids;
+use crate::support::daemon::{Daemon, config};
+use crate::support::ends::ends;
+use crate::support::groups::{commit, wait_offset};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, done, operate, text};
+use crate::support::pairs::{three_destinations, three_sources};
+use crate::support::poll_until;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::steps::{
+    arrives, end, end_of, grow, produce, start, trim, wait_config, wait_in,
+};
+
+/// A pair that has copied 20 records of one topic from `a` to `b`.
+struct Pair {
+    a: &'static KafkaCluster,
+    b: &'static KafkaCluster,
+    topic: String,
+    forth: Daemon,
+    back: Daemon,
+}
+
+impl Pair {
+    /// The pair also selects the names that begin with the name of the topic.
+    async fn start(prefix: &str, configs: &[(&str, &str)]) -> Self {
+        let (a, b) = shared_pair().await;
+        let topic = unique(prefix);
+        a.create_topic(&topic, 1, 1, configs).await;
+        produce(a, &topic, 0, &records(1, 20)).await;
+
+        let settings = format!("[mirror.groups]\nmax_wait = \"0s\"\n{RECREATE}");
+        let (forth, mut back) =
+            start_pair(a, b, &[&topic, &format!("{topic}-.*")], &settings).await;
+        arrives(a, b, &[&topic]).await;
+        wait_standing_by(&mut back).await;
+        Self {
+            a,
+            b,
+            topic,
+            forth,
+            back,
+        }
+    }
+
+    /// Ends truemirror beside `a` and the copy, so that `b` gets no further record.
+    async fn cut_off_a(&mut self) {
+        end(&mut self.back).await;
+        done(&mut self.forth, &["pause", "--mirror", "test", "--all"]).await;
+        wait_in(&mut self.forth, &self.topic, 0, "PAUSED").await;
+    }
+
+    async fn fail_over_to_b(&mut self) {
+        let failover = [
+            "failover",
+            "--mirror",
+            "test",
+            "--topics",
+            &self.topic,
+            "--yes",
+            "--wait",
+        ];
+        done(&mut self.forth, &failover).await;
+    }
+}
+
+async fn start_of(cluster: &KafkaCluster, topic: &str) -> i64 {
+    let (start, _) = ends(&cluster.direct_bootstrap(), topic, "read_uncommitted").await[&0];
+    start
+}
+
+async fn wait_end(cluster: &KafkaCluster, topic: &str, wanted: i64) {
+    poll_until(&format!("{topic} ends at {wanted}"), async || {
+        let end = end_of(cluster, topic).await;
+        if end == wanted {
+            Ok(())
+        } else {
+            Err(end.to_string())
+        }
+    })
+    .await;
+}
+
+/// Waits until `status` has these words, with any exit code.
+async fn wait_for_words(daemon: &mut Daemon, words: &str) -> String {
+    poll_until(words, async || {
+        let printed = text(&operate(daemon, &["status"]).await.stdout);
+        if printed.contains(words) {
+            Ok(printed)
+        } else {
+            Err(printed)
+        }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_in_the_wrong_direction_removes_no_record() {
+    let mut pair = Pair::start("wrong-way", &[]).await;
+    let copy = ids(pair.b, &pair.topic).await;
+
+    // The applications have moved to b, and nobody has told truemirror.
+    produce(pair.b, &pair.topic, 0, &records(2, 10)).await;
+    let status = wait_status(&mut pair.forth, "truemirror failover --mirror test").await;
+    let status = Vec::from_iter(status.split_whitespace()).join(" ");
+    assert!(
+        status.contains("the destination has 10 records that the source does not have"),
+        "{status}"
+    );
+    assert!(!status.contains("--delete"), "{status}");
+
+    pair.fail_over_to_b().await;
+    arrives(pair.b, pair.a, &[&pair.topic]).await;
+    assert_eq!(ids(pair.b, &pair.topic).await, copy);
+    assert_eq!(end_of(pair.a, &pair.topic).await, 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
+    let mut pair = Pair::start("permit", &[]).await;
+    pair.cut_off_a().await;
+    produce(pair.a, &pair.topic, 0, &records(2, 5)).await;
+    pair.fail_over_to_b().await;
+
+    pair.back.start_again();
+    pair.back
+        .wait_logged(&["destination topic recreated", &pair.topic])
+        .await;
+    arrives(pair.b, pair.a, &[&pair.topic]).await;
+    let repaired = ids(pair.a, &pair.topic).await;
+
+    // The new record has an offset that the failover had covered.
+    produce(pair.a, &pair.topic, 0, &records(3, 1)).await;
+    wait_status(&mut pair.back, "permit the repair:").await;
+    assert_eq!(ids(pair.a, &pair.topic).await, repaired);
+    assert_eq!(end_of(pair.a, &pair.topic).await, 21);
+
+    let shown = done(
+        &mut pair.back,
+        &["recover", "--mirror", "test-back", "--topics", &pair.topic],
+    )
+    .await;
+    assert!(
+        shown.contains("only at the destination: 1 record,"),
+        "{shown}"
+    );
+    wait_in(&mut pair.back, &pair.topic, 0, "MIRRORING").await;
+    arrives(pair.b, pair.a, &[&pair.topic]).await;
+    assert_ne!(ids(pair.a, &pair.topic).await, repaired);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disaster() {
+    let mut pair = Pair::start("grown", &[]).await;
+    let retries = format!("{}-retry", pair.topic);
+    pair.cut_off_a().await;
+    pair.fail_over_to_b().await;
+    end(&mut pair.forth).await;
+
+    grow(pair.a, &pair.topic, 2).await;
+    produce(pair.a, &pair.topic, 1, &records(2, 3)).await;
+    pair.a.create_topic(&retries, 1, 1, &[]).await;
+    produce(pair.a, &retries, 0, &records(3, 7)).await;
+    pair.back.start_again();
+
+    wait_status(
+        &mut pair.back,
+        &format!("--alter --topic {} --partitions 2", pair.topic),
+    )
+    .await;
+    let status = wait_status(&mut pair.back, "up to 7 records exist only on").await;
+    assert!(status.contains("up to 3 records exist only on"), "{status}");
+    assert!(
+        status.contains(&format!(
+            "truemirror start --mirror test --topics {retries}"
+        )),
+        "{status}"
+    );
+    assert!(!status.contains("--delete"), "{status}");
+}
