@@ -31,6 +31,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::compaction::{note_compaction, note_end_of_compaction};
 use super::context::Context;
 use super::describe::{at_destination, at_source, count, destination_configs, source_configs};
+use super::expired::{Moment, note_expired};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::{note_first_ends, note_late_start};
 use super::step_error::{NO_REPLICATION_FACTOR, StepError, describe_refused, refused};
@@ -274,6 +275,17 @@ async fn note_start_of_copy(
             .has_copied_into(topic, ids.destination);
     if is_way_back && record.was_with_clients() && context.last_round.is_some() {
         inherit_commits(context, topic, partitions).await?;
+    }
+
+    if record.was_with_clients() {
+        Box::pin(note_expired(
+            context,
+            topic,
+            ids,
+            partitions,
+            Moment::BeforeFirstCopy,
+        ))
+        .await?;
     }
 
     if record.first_partitions.is_none() || record.was_with_clients() {

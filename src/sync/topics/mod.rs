@@ -14,6 +14,7 @@ mod create;
 mod describe;
 mod endings;
 mod events;
+mod expired;
 mod failed_over;
 mod hand_over;
 mod hold;

@@ -41,6 +41,7 @@ use super::context::Context;
 use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
+use super::expired::{Moment, note_expired};
 use super::hand_over::take_over;
 use super::permit::{Admitted, admit, prove_standby, use_permit};
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
@@ -382,6 +383,10 @@ async fn save_and_delete(
             due.rescued()
         }
     };
+
+    // Retention can have overtaken the rescue.
+    let ids = subject.topics.map(|topic| topic.topic_id);
+    note_expired(context, topic, ids, count(copy), Moment::BeforeRemoval).await?;
 
     // Without its original, the copy may be the only log that still has the records.
     at_source(context, topic, source_topic_id).await?;

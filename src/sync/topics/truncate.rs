@@ -28,6 +28,7 @@ use truemirror_takeover::{ALWAYS_PERMITTED, Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
 use super::context::Context;
+use super::expired::{Moment, note_expired};
 use super::permit::{Admitted, admit, prove_standby};
 use super::rescue::{RescueScope, save_records};
 use super::step_error::{RepairError, StepError};
@@ -221,6 +222,14 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
         let ids = subject.topics.map(|topic| topic.topic_id);
         let topic_id = ids.destination;
+        note_expired(
+            context,
+            topic,
+            ids,
+            subject.common_partitions().end,
+            Moment::BeforeRemoval,
+        )
+        .await?;
         let standby = prove_standby(context, topic).await?;
         may_cut(context, topic, topic_id, standby, clearance).await?;
 

@@ -153,6 +153,29 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn records_that_expire_before_their_rescue_are_a_stored_loss() {
+    let mut pair = Pair::start("expired", &[]).await;
+    pair.cut_off_a().await;
+    produce(pair.a, &pair.topic, 0, &records(2, 10)).await;
+    pair.fail_over_to_b().await;
+
+    trim(pair.a, &pair.topic, 24).await;
+    pair.back.start_again();
+    let loss = format!("20 to 23 of {}-0", pair.topic);
+    wait_for_words(&mut pair.forth, &loss).await;
+    wait_for_words(&mut pair.forth, "has 6 records").await;
+    arrives(pair.b, pair.a, &[&pair.topic]).await;
+
+    done(
+        &mut pair.back,
+        &["recover", "--mirror", "test-back", "--topics", &pair.topic],
+    )
+    .await;
+    let status = text(&operate(&mut pair.back, &["status"]).await.stdout);
+    assert!(!status.contains("[records-expired]"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disaster() {
     let mut pair = Pair::start("grown", &[]).await;
     let retries = format!("{}-retry", pair.topic);

@@ -1,0 +1,91 @@
+//! Records the offsets that the former active cluster of a pair has removed before they were copied
+//! or rescued. Must not decide which offsets these are: `domain::failback::expired` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_domain::failback::expired::expired_offsets;
+use truemirror_domain::failback::history::History;
+use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::offsets::OffsetKind;
+
+use super::context::Context;
+use super::step_error::StepError;
+
+/// The moments at which the log starts of the destination show a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// The mirror has not moved a log start in this turn.
+    BeforeFirstCopy,
+    /// The mirror may have moved the log starts of the partitions that it copies.
+    BeforeRemoval,
+}
+
+pub(super) async fn note_expired(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: BySide<TopicId>,
+    partitions: i32,
+    moment: Moment,
+) -> Result<(), StepError> {
+    // Without any turn, the destination never was the original of this source topic.
+    let turns = context.newest_turns(topic, ids, partitions);
+    if context.pairing.is_none() || turns.iter().all(|turn| turn.fact.is_none()) {
+        return Ok(());
+    }
+
+    let starts = context
+        .requests
+        .ends(&context.destination, topic, OffsetKind::LogStart)
+        .await?;
+    let mut lost = BTreeMap::new();
+    for (index, turn) in (0..).zip(turns) {
+        let last_turn = match turn.running() {
+            None => turn.fact.map(|fact| fact.history),
+            Some(_) if moment == Moment::BeforeRemoval => continue,
+            Some(_) => match turn_before(context, topic, index, turn) {
+                Some(before) => Some(before),
+                None => continue,
+            },
+        };
+        let log_start = starts.get(&index).copied().unwrap_or(0);
+        lost.extend(expired_offsets(last_turn, log_start).map(|offsets| (index, offsets)));
+    }
+    if lost.is_empty() {
+        return Ok(());
+    }
+
+    for (partition, offsets) in &lost {
+        warn!(
+            mirror = %context.mirror, %topic, partition, from_offset = offsets.start,
+            end_offset = offsets.end,
+            "{} has removed these offsets before they were copied or rescued; truemirror status \
+             shows the loss",
+            context.destination.name()
+        );
+    }
+    Ok(context
+        .states
+        .note_expired(&context.mirror, Arc::clone(topic), lost)
+        .await?)
+}
+
+/// The turn of the pair that the running turn of a partition has followed.
+fn turn_before(
+    context: &Context,
+    topic: &Arc<str>,
+    index: i32,
+    turn: CommonRecords,
+) -> Option<History> {
+    let running = turn.running()?;
+    let key = MirrorPartition::new(context.pair()?, topic, index);
+    let theirs = context.upstream.model()?.history(&key)?;
+
+    let is_predecessor = theirs.source_topic_id == running.destination_topic_id
+        && theirs.round.saturating_add(1) == running.round;
+    is_predecessor.then_some(theirs)
+}
