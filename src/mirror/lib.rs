@@ -214,7 +214,7 @@ impl Mirror {
                 () = &mut timer => self.fire_timers(),
                 Some(reply) = self.cx.parts.observer_requests.next() => {
                     // The asking task may have given up.
-                    reply.send(status::observations(&mut self.partitions)).ok();
+                    reply.send(status::observations(&mut self.partitions, &self.cx)).ok();
                 }
             }
         }

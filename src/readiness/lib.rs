@@ -27,6 +27,7 @@ mod rescue_topics;
 mod rights;
 mod selected;
 mod shortfall;
+mod standby_start;
 mod tasks;
 mod topics;
 mod verdict;

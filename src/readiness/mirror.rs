@@ -265,6 +265,7 @@ impl MirrorView<'_> {
         let needs_ends = |name: &&Arc<str>| {
             depth == Depth::Lag
                 || first_ends.contains_key(*name)
+                || self.may_have_been_writable(name)
         };
         let topics: Vec<_> = moving.iter().filter(needs_ends).cloned().collect();
         let logs = self.read_logs(&topics).await;
@@ -278,6 +279,13 @@ impl MirrorView<'_> {
         findings.extend(self.rights_findings(&moving).await);
         findings.extend(self.task_findings().await);
         findings.extend(self.late_start_finding(&moving).await);
+
+        // The measurement of the loss looks only at the ends of the logs.
+        let standby_start = self.standby_start_finding(&logs).await;
+        let missing_beginning = standby_start
+            .is_some()
+            .then(|| Loss::unknown(Unknown::StandbyStartsLate));
+        findings.extend(standby_start);
 
         let selected_only_there = self.selected_only_there(&moving);
         let left_out = selected_only_there
@@ -294,7 +302,7 @@ impl MirrorView<'_> {
         verdict.partitions = self.count_partitions(&verdict.topics);
         let loss = self.loss(&moving, &logs).await;
         Some(
-            [left_out, Some(loss)]
+            [left_out, missing_beginning, Some(loss)]
                 .into_iter()
                 .flatten()
                 .sum(),

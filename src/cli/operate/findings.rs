@@ -84,6 +84,8 @@ pub(super) struct StopVerdict {
     pub(super) topics: BTreeSet<String>,
     /// The topics that have partitions without a copy.
     pub(super) incomplete: BTreeSet<String>,
+    /// The topics whose copy is missing their first records.
+    pub(super) starting_late: BTreeSet<String>,
     /// Why the source can have records in other topics, too.
     pub(super) doubt: Option<String>,
     pub(super) contact: SourceContact,
@@ -123,6 +125,7 @@ impl StopVerdict {
         };
         Self {
             incomplete: topics_with(Code::NotCopied),
+            starting_late: topics_with(Code::StandbyStartsLate),
             is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
             contact,
             losses: findings,

@@ -270,6 +270,8 @@ impl Forecast {
             let lacks_partitions = !is_listed || row.partitions < row.topic.partitions.len();
             if lacks_partitions && verdict.incomplete.contains(name) {
                 row.loss = Loss::unknown(Unknown::NotCopied);
+            } else if verdict.starting_late.contains(name) {
+                row.loss = Loss::unknown(Unknown::StandbyStartsLate);
             }
         }
 

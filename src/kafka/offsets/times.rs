@@ -53,7 +53,7 @@ const READ_COMMITTED: i8 = 1;
 
 /// Where a log has its first record of some time or a later time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FirstRecord {
+pub enum FirstRecord {
     At(i64),
     /// The log has had no such record before the question.
     Nowhere,
@@ -83,7 +83,7 @@ pub async fn look_up(
 /// A broker searches only the first segment that has had such a time
 /// (`UnifiedLog.searchOffsetInLocalLog`). It finds nothing if that record lies below the log start,
 /// whatever the later segments have.
-pub(crate) async fn first_record_since(
+pub async fn first_record_since(
     cluster: &Cluster,
     partition: &TopicPartition,
     time: i64,

@@ -146,7 +146,8 @@ impl Partition {
     }
 
     fn begin_stop_account(&mut self) -> &mut StopAccount {
-        let account = StopAccount::new(self.age(Instant::now()), self.logs.source_ends);
+        let age = self.age_without_source(Instant::now());
+        let account = StopAccount::new(age, self.logs.source_ends);
         self.stop_account.insert(Box::new(account))
     }
 

@@ -585,9 +585,21 @@ impl Partition {
         Some(now.saturating_duration_since(complete_at))
     }
 
-    pub(crate) fn observe(&mut self, now: Instant) -> Observation {
+    /// The age that bounds the loss of a failover without the source. Nobody can then tell whether
+    /// the first records that the copy is missing have expired there.
+    fn age_without_source(&mut self, now: Instant) -> Option<Duration> {
+        let starts = self.logs.destination_start.zip(self.logs.source_start);
+        let starts_late = starts.is_some_and(|(copy, source)| copy > source.max(self.first_offset));
+        self.age(now).filter(|_| !starts_late)
+    }
+
+    pub(crate) fn observe(&mut self, now: Instant, is_source_reachable: bool) -> Observation {
         Observation {
-            age: self.age(now),
+            age: if is_source_reachable {
+                self.age(now)
+            } else {
+                self.age_without_source(now)
+            },
             stop: self.stop_account.as_deref().and_then(StopAccount::result),
         }
     }

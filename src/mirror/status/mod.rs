@@ -88,11 +88,17 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
     cx.parts.metrics.count_partitions(&cx.name, states);
 }
 
-pub(super) fn observations(partitions: &mut Partitions) -> Observations {
+pub(super) fn observations(partitions: &mut Partitions, cx: &Context) -> Observations {
     let now = Instant::now();
+    let is_source_reachable = cx.parts.source_contact.view().reachable;
     partitions
         .iter_mut()
-        .map(|partition| (partition.name().clone(), partition.observe(now)))
+        .map(|partition| {
+            (
+                partition.name().clone(),
+                partition.observe(now, is_source_reachable),
+            )
+        })
         .collect()
 }
 

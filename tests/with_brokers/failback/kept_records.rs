@@ -153,6 +153,43 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_standby_that_starts_late_is_a_task_and_never_moves_the_other_log_start() {
+    let mut pair = Pair::start("late-standby", &[]).await;
+    let topic = pair.topic.clone();
+    let group = unique("billing");
+    commit(pair.a, &group, &[(&topic, 0, 5)], "").await;
+    wait_offset(pair.b, &group, &topic, 5).await;
+    pair.cut_off_a().await;
+    pair.fail_over_to_b().await;
+
+    trim(pair.a, &topic, 15).await;
+    pair.back.start_again();
+    let status = wait_for_words(&mut pair.back, "[standby-starts-late]").await;
+    assert!(status.contains(&group), "{status}");
+
+    wait_in(&mut pair.back, &topic, 0, "MIRRORING").await;
+    let switch = ["switch", "--mirror", "test-back", "--all", "--yes"];
+    let switched = operate(&mut pair.back, &switch).await;
+    let warnings = text(&switched.stderr);
+    assert!(switched.status.success(), "{warnings}");
+    assert!(
+        warnings.contains(&group) && !warnings.contains("--delete"),
+        "{warnings}"
+    );
+    produce(pair.a, &topic, 0, &records(2, 5)).await;
+    wait_in(&mut pair.forth, &topic, 0, "MIRRORING").await;
+    wait_end(pair.b, &topic, 25).await;
+
+    // A switch makes the copy follow the start of its source at once.
+    done(
+        &mut pair.forth,
+        &["switch", "--mirror", "test", "--all", "--yes"],
+    )
+    .await;
+    assert_eq!(start_of(pair.b, &topic).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_that_expire_before_their_rescue_are_a_stored_loss() {
     let mut pair = Pair::start("expired", &[]).await;
     pair.cut_off_a().await;
