@@ -10,6 +10,7 @@ mod clusters;
 mod commits_ahead;
 mod conflict;
 mod deletions;
+mod durability;
 mod failover_loss;
 mod failures;
 mod first_copy;

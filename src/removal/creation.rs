@@ -7,7 +7,9 @@ use std::time::Duration;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::takeover::Tiering;
 use truemirror_domain::topics::desired::{ConfigChange, Policy, Values, creation, held_configs};
+use truemirror_domain::topics::replication::BROKER_DEFAULT;
 use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective,
     is_retriable_admin_error, to_be_copied, topic_configs, validate_topic_configs,
@@ -67,9 +69,13 @@ pub(super) async fn creation_obstacle(
         }));
     }
 
+    let cluster = subject.clusters.destination;
+    let replication = subject.replication_of_new_topic();
+    let replication_factor =
+        choose_replication_factor(cluster, &controller, &subject.unused_name(), replication).await;
     let policy = Policy {
         config_exclude: &|key: &str| settings.config_exclude.matches(key),
-        replication_factor: settings.replication_factor,
+        replication_factor,
     };
     let source = topic_configs(&to_be_copied(&configs.source, &Configs::new()));
     let planned = creation(subject.partition_count(Side::Source), &source, policy);
@@ -152,7 +158,13 @@ async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, 
             .map(|partition| partition.replicas.len())
             .max(),
     };
-    Ok(brokers.obstacle(subject.name, subject.settings.replication_factor))
+    let replication = subject.replication_of_new_topic();
+    let factor = if replication.is_met_by_default(None) {
+        BROKER_DEFAULT
+    } else {
+        *replication.acceptable(brokers.count).start()
+    };
+    Ok(brokers.obstacle(subject.name, factor))
 }
 
 /// The configs of one broker of the destination; empty without the right to read them.

@@ -76,7 +76,7 @@ impl Subject<'_> {
             name: &self.unused_name(),
             rescued_topic: self.name,
             partitions: self.partition_count(Side::Destination),
-            replication_factor: self.settings.replication_factor,
+            replication_factor: self.rescue_replication_factor().await?,
         };
         let controller = self.controller().await?;
         let validated = topic

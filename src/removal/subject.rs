@@ -146,6 +146,33 @@ impl<'a> Subject<'a> {
         logs.once_compacted_below(compacted_below)
     }
 
+    /// The demands on the replicas of the topic that replaces the destination topic.
+    pub(super) fn replication_of_new_topic(&self) -> Replication {
+        Replication {
+            configured: self.settings.replication_factor,
+            original: replication_factor_of(self.topics.source),
+            replaced: replication_factor_of(self.topics.destination),
+        }
+    }
+
+    /// The replication factor of a rescue topic. Its records come from the destination topic, and
+    /// belong in the source topic.
+    pub async fn rescue_replication_factor(&self) -> Result<i16, Unknown> {
+        let of_new_topic = self.replication_of_new_topic();
+        let replication = Replication {
+            original: of_new_topic.original.max(of_new_topic.replaced),
+            replaced: 0,
+            ..of_new_topic
+        };
+
+        let controller = self.controller().await?;
+        let name = self.unused_name();
+        Ok(
+            choose_replication_factor(self.clusters.destination, &controller, &name, replication)
+                .await,
+        )
+    }
+
     /// The arguments of a rescue into `rescue_topic`.
     pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
         RescueParts {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use truemirror_config::{Mirror, Scope};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{TopicAction, next_step};
+use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
@@ -35,7 +37,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         count => format!("{count} topics match: {}", some(&names)),
     };
     report.ok("topics", label, found);
-    check_replication(mirror, destination, report);
+    check_replication(mirror, destination, &matched, report);
 
     if names.is_empty() {
         return;
@@ -280,19 +282,17 @@ fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
         .is_ok_and(|factor| factor > destination.metadata.brokers.len())
 }
 
-fn check_replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
+/// Judges the topics that `run` would create. The verdict has a note about the existing copies.
+fn check_replication(
+    mirror: &Mirror,
+    destination: &Connected,
+    matched: &BTreeMap<Arc<str>, TopicMetadata>,
+    report: &mut CheckReport,
+) {
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
     let factor = mirror.topics.replication_factor;
     let brokers = destination.metadata.brokers.len();
-    if factor < 0 {
-        return report.ok(
-            CHECK,
-            label,
-            format!("the default of {}, {brokers} brokers", destination.name()),
-        );
-    }
-
     if lacks_brokers(mirror, destination) {
         return report.fail(
             CHECK,
@@ -305,7 +305,44 @@ fn check_replication(mirror: &Mirror, destination: &Connected, report: &mut Chec
         );
     }
 
-    report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
+    let loses_replicas = |original: &TopicMetadata| {
+        let original = replication_factor_of(original);
+        let replication = Replication {
+            configured: factor,
+            original,
+            replaced: 0,
+        };
+        *replication.acceptable(brokers).start() < original
+    };
+    let less_durable: Vec<Arc<str>> = matched
+        .iter()
+        .filter(|(name, original)| {
+            destination.metadata.id_of(name).is_none() && loses_replicas(original)
+        })
+        .map(|(name, _)| Arc::clone(name))
+        .collect();
+
+    if !less_durable.is_empty() {
+        let found = format!(
+            "these copies on {} would have fewer replicas than their originals: {}",
+            destination.name(),
+            some(&less_durable)
+        );
+        let remedy = if factor < 0 {
+            "start more brokers before the first run"
+        } else {
+            "raise mirror.topics.replication_factor, or remove this setting"
+        };
+        report.warn(CHECK, label, found, remedy);
+    } else if factor < 0 {
+        let found = format!(
+            "that of the original, and at least the default of {}, {brokers} brokers",
+            destination.name()
+        );
+        report.ok(CHECK, label, found);
+    } else {
+        report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
+    }
 }
 
 async fn check_permissions(

@@ -17,6 +17,8 @@ use truemirror_domain::topics::desired::{
     ConfigChange, Creation, Policy, SourceConfigs, TopicAction, belongs_to_its_owner, creation,
     next_step, refused_for,
 };
+use truemirror_domain::topics::replication::Replication;
+use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
@@ -393,10 +395,25 @@ async fn create(
         Err(unknown) => return unknown,
     };
 
+    let connected = pair.destination;
+    let connection = match connected.controller().await {
+        Ok(connection) => connection,
+        Err(error) => return TopicPlan::Unknown(error),
+    };
+
+    let original = pair.source.metadata.topics.get(name);
+    let replication = Replication {
+        configured: pair.mirror.topics.replication_factor,
+        original: original.map_or(0, replication_factor_of),
+        replaced: 0,
+    };
+    let replication_factor =
+        choose_replication_factor(&connected.cluster, &connection, name, replication).await;
+
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
     let policy = Policy {
         config_exclude: &exclude,
-        replication_factor: pair.mirror.topics.replication_factor,
+        replication_factor,
     };
     let creation = creation(partitions, &source, policy);
     let new = NewTopic {
@@ -406,11 +423,6 @@ async fn create(
         configs: creation.configs.clone().into_iter().collect(),
     };
 
-    let connected = pair.destination;
-    let connection = match connected.controller().await {
-        Ok(connection) => connection,
-        Err(error) => return TopicPlan::Unknown(error),
-    };
     match creatable_topic(&connection, &new, connected.timeout).await {
         Ok(creatable) => TopicPlan::Create {
             source,

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_domain::state_topic::values::new_replicas;
+use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::types::{ProducerId, TopicId};
 use truemirror_host::boxed;
+use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{NewTopic, create_topic};
 use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_kafka::records::reader::VisibleBatch;
@@ -163,13 +164,20 @@ impl Journal {
         }
 
         let cluster = &site.cluster;
+        let controller = cluster.controller().await?;
+        let name = Arc::from(JOURNAL_TOPIC);
+        let replication = Replication {
+            configured: BROKER_DEFAULT,
+            original: replicas,
+            replaced: 0,
+        };
         let topic = NewTopic {
-            name: JOURNAL_TOPIC.into(),
+            replication_factor: choose_replication_factor(cluster, &controller, &name, replication)
+                .await,
+            name,
             partitions: 1,
-            replication_factor: new_replicas(replicas, cluster.leaders().brokers.len()),
             configs: Vec::from(CONFIGS.map(|(key, value)| (key.into(), value.into()))),
         };
-        let controller = cluster.controller().await?;
         let validate_only = false;
         let timeout = cluster.options().request_timeout;
         if let Err(error) = create_topic(&controller, &topic, validate_only, timeout).await

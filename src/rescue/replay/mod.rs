@@ -182,7 +182,10 @@ impl Replay {
         }
 
         let active = &self.route.target.site;
-        let place = Journal::create(active, self.journal_replicas).await?;
+        let replicas = self
+            .journal_replicas
+            .max(self.route.target.replication_factor);
+        let place = Journal::create(active, replicas).await?;
         let id = id_of(&self.route.target.topic);
         let producer = TransactionalProducer::take(&active.cluster, id).await?;
         journal.read(&place, Reach::Everything).await?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::log_ends::LogEnds;
@@ -38,6 +39,7 @@ impl Site {
             topic: Arc::clone(name),
             topic_id: described.topic_id,
             partitions,
+            replication_factor: replication_factor_of(described),
         })
     }
 
@@ -73,6 +75,7 @@ pub struct Place {
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub partitions: i32,
+    pub replication_factor: i16,
 }
 
 /// Where the rescued records of a topic go.

@@ -6,20 +6,23 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{
     HeldRule, Policy, TopicAction, Values, creation, held_configs, next_step, restored_configs,
 };
+use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::admin::{
-    AdminError, Configs, NewTopic, create_partitions, create_topic, effective,
-};
-use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::admin::replication::replication_factor_of;
+use truemirror_kafka::admin::{AdminError, NewTopic, create_partitions, create_topic, effective};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
-use super::describe::{at_destination, at_source, count, source_configs, wait_for_leaders};
+use super::describe::{
+    at_destination, at_source, count, destination_defaults, source_configs, wait_for_leaders,
+};
 use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
@@ -87,9 +90,11 @@ pub(super) async fn create(
     let defaults = destination_defaults(context).await?;
     let source = source.configs(&defaults);
     // The configs are those of the mirrored topic only if the source still has this topic.
-    at_source(context, topic, source_topic_id).await?;
+    let original = at_source(context, topic, source_topic_id).await?;
 
-    let factor = context.settings.replication_factor;
+    let connection = context.destination.controller().await?;
+    let original_factor = replication_factor_of(&original);
+    let factor = replication_factor(context, &connection, topic, original_factor).await?;
     let exclude = |key: &str| context.excludes(key);
     let policy = Policy {
         config_exclude: &exclude,
@@ -103,7 +108,6 @@ pub(super) async fn create(
         configs: planned.configs.into_iter().collect(),
     };
 
-    let connection = context.destination.controller().await?;
     let held = held_configs(&source.effective, &Values::new());
     // These configs depend on the version of the brokers. With them, the hold needs no request of
     // its own.
@@ -201,7 +205,9 @@ pub(super) async fn create_from_record(
         .iter()
         .filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect();
-    let factor = context.settings.replication_factor;
+    let connection = context.destination.controller().await?;
+    let unknown_original = 0;
+    let factor = replication_factor(context, &connection, topic, unknown_original).await?;
     let mut new = NewTopic {
         name: Arc::clone(topic),
         partitions,
@@ -209,7 +215,6 @@ pub(super) async fn create_from_record(
         configs: Vec::new(),
     };
 
-    let connection = context.destination.controller().await?;
     own_configs::fit(context, &connection, &new, &mut configs).await;
 
     // The end of the stop must not set a config that does not fit the new topic.
@@ -236,16 +241,35 @@ pub(super) async fn create_from_record(
     Ok(true)
 }
 
-/// Configs with the defaults of the destination's brokers. Each topic shows them, and the state
-/// topic exists before all others. Empty if the destination refuses: Kafka's defaults count then,
-/// until the topic is held.
-async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
-    let connection = context.destination.any(Lane::Control).await?;
-    let configs = context
-        .requests
-        .configs(&connection, &context.state_topic, context.request_timeout)
-        .await?;
-    Ok(configs.unwrap_or_default())
+/// The replication factor for the copy of a topic with `original` replicas.
+async fn replication_factor(
+    context: &Context,
+    controller: &Connection,
+    topic: &Arc<str>,
+    original: i16,
+) -> Result<i16, StepError> {
+    let mut replication = Replication {
+        configured: context.settings.replication_factor,
+        original,
+        replaced: 0,
+    };
+
+    if let Some(record) = context.read_record(topic).await?
+        && record.recreating.is_some()
+        && let Some(Note::Replicas(replaced)) = context.read_note(topic, NoteKind::Replicas).await?
+    {
+        if record.desired == DesiredState::Stopped {
+            // A failover must not wait for a missing broker.
+            replication.original = original.max(replaced);
+        } else {
+            replication.replaced = replaced;
+        }
+    }
+
+    let requests = &context.requests;
+    Ok(requests
+        .replication_factor(&context.destination, controller, topic, replication)
+        .await)
 }
 
 /// Creates the topic, or only validates it. Leaves out the configs that the destination refuses,

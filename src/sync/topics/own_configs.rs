@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tracing::warn;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{ConfigChange, Values, held_configs, is_copied};
 use truemirror_kafka::admin::{NewTopic, creatable_topic, topic_configs};
@@ -78,7 +79,12 @@ pub(super) async fn fit(
 
     let would_be = creatable_topic(connection, new, context.request_timeout).await;
     let replicas = would_be.ok().and_then(|topic| topic.replication_factor);
-    if replicas.is_some_and(|replicas| replicas < minimum) {
+    if let Some(replicas) = replicas.filter(|replicas| *replicas < minimum) {
+        warn!(
+            mirror = %context.mirror, topic = %new.name, replicas, min_insync_replicas = minimum,
+            "the new topic has fewer replicas than its former min.insync.replicas, so it does not \
+             get this config; add replicas, and then set it again"
+        );
         kept.remove(MIN_INSYNC_REPLICAS);
     }
 }

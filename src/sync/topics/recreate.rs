@@ -397,6 +397,9 @@ async fn save_and_delete(
 
     check_later_steps(subject, Extent::Topic).await?;
     let moves = find_group_moves(context, subject).await?;
+    context
+        .set_note(topic, Note::Replicas(replication_factor_of(copy)))
+        .await?;
     let standby = prove_standby(context, topic).await?;
     // The rescue and the comparison can have taken long.
     ensure_transactions_ended(subject).await?;

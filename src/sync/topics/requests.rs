@@ -8,6 +8,8 @@ use std::time::Duration;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
+use truemirror_domain::topics::replication::Replication;
+use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
 };
@@ -30,6 +32,7 @@ pub(super) struct Requests {
     ends: Names<ByTopic<OffsetsByPartition>>,
     creations: RequestBatches<NewTopic, Outcomes>,
     changes: RequestBatches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
+    factors: RequestBatches<(), i16>,
     catch_ups: RequestBatches<(), ()>,
 }
 
@@ -87,6 +90,27 @@ impl Requests {
         part_of(&*batch.await, topic)?.ok_or_else(|| {
             StepError::Waiting(format!("the {side} does not say where the topic ends"))
         })
+    }
+
+    /// Topics with equal demands share the validations of the first one.
+    pub(super) async fn replication_factor(
+        &self,
+        cluster: &Cluster,
+        controller: &Connection,
+        topic: &Arc<str>,
+        replication: Replication,
+    ) -> i16 {
+        let cluster = cluster.clone();
+        let controller = controller.clone();
+        let topic = Arc::clone(topic);
+        let send = async move |_| {
+            choose_replication_factor(&cluster, &controller, &topic, replication).await
+        };
+
+        *self
+            .factors
+            .join(&format!("{replication:?}"), (), 1, send)
+            .await
     }
 
     pub(super) async fn create(

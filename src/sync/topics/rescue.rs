@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_removal::Subject;
-use truemirror_rescue::{Rescue, RescueError};
+use truemirror_rescue::{Rescue, RescueError, RescueParts};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
@@ -46,7 +46,10 @@ pub(super) async fn save_records(
 ) -> Result<(), StepError> {
     let topic = subject.name;
     let rescue_topic = choose_rescue_topic(context, subject, record).await?;
-    let parts = subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms);
+    let parts = RescueParts {
+        replication_factor: subject.rescue_replication_factor().await?,
+        ..subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms)
+    };
     let step_error = |error| rescue_error(context, topic, &rescue_topic, error);
     let rescue = Rescue::new(parts).map_err(step_error)?;
 

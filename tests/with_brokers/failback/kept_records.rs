@@ -241,3 +241,51 @@ async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disast
     );
     assert!(!status.contains("--delete"), "{status}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_topic_keeps_its_replicas_and_its_min_insync_replicas() {
+    let turn = three_destinations().await;
+    let topic = unique("durable");
+    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    turn.destination
+        .create_topic(&topic, 1, 3, &[("min.insync.replicas", "3")])
+        .await;
+    produce(turn.source, &topic, 0, &records(1, 5)).await;
+    produce(turn.destination, &topic, 0, &records(2, 5)).await;
+
+    let file = config(
+        &turn.source.bootstrap(),
+        &turn.destination.bootstrap(),
+        &[&topic],
+        RECREATE,
+    );
+    let (before, after) = file.split_once("[mirror.topics]").unwrap();
+    let daemon = Daemon::start(&format!(
+        "{before}[mirror.topics]\nreplication_factor = 1{after}"
+    ));
+    daemon
+        .wait_logged(&["destination topic recreated", &topic])
+        .await;
+    arrives(turn.source, turn.destination, &[&topic]).await;
+
+    let partitions = turn.destination.partitions(&topic).await.unwrap();
+    assert_eq!(partitions[&0].replicas.len(), 3);
+    wait_config(turn.destination, &topic, "min.insync.replicas", "3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_and_status_name_a_copy_with_fewer_replicas() {
+    let turn = three_sources().await;
+    let topic = unique("fragile");
+    turn.source.create_topic(&topic, 1, 2, &[]).await;
+
+    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    let status = wait_for_words(&mut daemon, "[less-durable]").await;
+    assert!(
+        status.contains(&format!("{topic} has a replication factor of 1")),
+        "{status}"
+    );
+
+    let (_, checked) = check(&daemon.config_file(), &[]).await;
+    assert!(checked.contains("would be less durable"), "{checked}");
+}

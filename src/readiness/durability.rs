@@ -1,0 +1,204 @@
+//! The notes about copies that are less durable than their originals, with the commands that raise
+//! their replication factor and their `min.insync.replicas`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::json;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::admin::replication::replication_factor_of;
+use truemirror_kafka::cluster::tools::quoted;
+
+use crate::verdict::{Finding, Severity};
+use crate::view::MirrorView;
+use crate::words::{for_command, in_words};
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// The most partitions of one reassignment. The next verdict has the command for further ones.
+const REASSIGNED_AT_ONCE: usize = 50;
+
+/// By topic: a number at both clusters.
+type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
+
+impl MirrorView<'_> {
+    /// `moving` has the topics that a switch would move.
+    #[truemirror_host::boxed]
+    pub(crate) async fn durability_findings(&self, moving: &BTreeSet<Arc<str>>) -> Vec<Finding> {
+        let mut factors = Numbers::new();
+        for name in moving {
+            let listed = self
+                .source
+                .listed_topic(name)
+                .zip(self.destination.listed_topic(name));
+            if let Some((source, destination)) = listed {
+                let listed = BySide {
+                    source,
+                    destination,
+                };
+                factors.insert(
+                    Arc::clone(name),
+                    listed.map(|topic| replication_factor_of(topic).into()),
+                );
+            }
+        }
+
+        let mut findings = Vec::from_iter(self.fewer_replicas(&factors));
+        findings.extend(self.fewer_insync_replicas(&factors).await);
+        findings
+    }
+
+    fn fewer_replicas(&self, factors: &Numbers) -> Option<Finding> {
+        let mut lower = factors.clone();
+        lower.retain(|_, factor| factor.destination < factor.source);
+        let text = self.less_durable("a replication factor of", &lower)?;
+
+        let destination = self.destination.name;
+        let remedy = match self.reassignment(&lower) {
+            Some(command) => format!("add replicas on {destination}: {command}"),
+            None => format!(
+                "{destination} has no further running broker; start more brokers, and this note \
+                 then has the command that adds the replicas"
+            ),
+        };
+        Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(lower.into_keys()))
+    }
+
+    async fn fewer_insync_replicas(&self, factors: &Numbers) -> Option<Finding> {
+        // With a single replica on either side, the config can make no difference.
+        let replicated = factors
+            .iter()
+            .filter(|(_, factor)| factor.source.min(factor.destination) > 1);
+        let topics: Vec<_> = replicated.map(|(name, _)| Arc::clone(name)).collect();
+        let (at_source, at_destination) = tokio::join!(
+            self.source.config_numbers(&topics, MIN_INSYNC_REPLICAS),
+            self.destination
+                .config_numbers(&topics, MIN_INSYNC_REPLICAS),
+        );
+
+        let mut lower = Numbers::new();
+        for (name, source) in at_source {
+            // A value above the replication factor would block all producers of the copy.
+            if let Some((&destination, factor)) = at_destination.get(&name).zip(factors.get(&name))
+                && destination < source
+                && source <= factor.destination
+            {
+                lower.insert(
+                    name,
+                    BySide {
+                        source,
+                        destination,
+                    },
+                );
+            }
+        }
+        let text = self.less_durable(MIN_INSYNC_REPLICAS, &lower)?;
+
+        let topics: Vec<_> = lower.keys().cloned().collect();
+        let tools = self.destination.cluster.tools();
+        let commands = lower
+            .iter()
+            .take(for_command(&topics).len())
+            .map(|(name, minimum)| {
+                let alter = tools.topic_configs("--alter", name);
+                format!(
+                    "{alter} --add-config {MIN_INSYNC_REPLICAS}={}",
+                    minimum.source
+                )
+            });
+        let remedy = format!(
+            "raise it on {}:\n{}",
+            self.destination.name,
+            Vec::from_iter(commands).join("\n")
+        );
+        Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(topics))
+    }
+
+    fn less_durable(&self, setting: &str, lower: &Numbers) -> Option<String> {
+        let (first, values) = lower.first_key_value()?;
+        let topics: Vec<_> = lower.keys().cloned().collect();
+        let destination = self.destination.name;
+
+        Some(format!(
+            "{} would be less durable after a switch to {destination}\n\
+             {first} has {setting} {} on {destination}, and {} on {}",
+            in_words(&topics),
+            values.destination,
+            values.source,
+            self.source.name
+        ))
+    }
+
+    /// The command that adds replicas to the first partitions that can get any.
+    fn reassignment(&self, factors: &Numbers) -> Option<String> {
+        let brokers: Vec<BrokerId> = self
+            .destination
+            .listing
+            .as_ref()?
+            .brokers
+            .keys()
+            .copied()
+            .collect();
+
+        let mut partitions = Vec::new();
+        for (name, factor) in factors {
+            let wanted = usize::try_from(factor.source).ok()?;
+            for (index, partition) in &self.destination.listed_topic(name)?.partitions {
+                let replicas = with_more_replicas(&partition.replicas, &brokers, wanted);
+                if replicas != partition.replicas && partitions.len() < REASSIGNED_AT_ONCE {
+                    let replicas: Vec<i32> = replicas.iter().map(|broker| broker.0).collect();
+                    partitions
+                        .push(json!({"topic": &**name, "partition": index, "replicas": replicas}));
+                }
+            }
+        }
+        if partitions.is_empty() {
+            return None;
+        }
+
+        let plan = quoted(&json!({"version": 1, "partitions": partitions}).to_string());
+        let tool = self
+            .destination
+            .cluster
+            .tools()
+            .command("kafka-reassign-partitions.sh");
+        Some(format!(
+            "echo {plan} | {tool} --execute --reassignment-json-file /dev/stdin"
+        ))
+    }
+}
+
+/// Adds the brokers that follow the preferred leader, which spreads the new replicas as evenly as
+/// the leaders are spread.
+fn with_more_replicas(replicas: &[BrokerId], brokers: &[BrokerId], wanted: usize) -> Vec<BrokerId> {
+    let leader = replicas.first().copied();
+    let (before, after): (Vec<BrokerId>, Vec<BrokerId>) =
+        brokers.iter().partition(|broker| Some(**broker) <= leader);
+
+    let free = after
+        .into_iter()
+        .chain(before)
+        .filter(|broker| !replicas.contains(broker));
+    let added = free.take(wanted.saturating_sub(replicas.len()));
+    replicas.iter().copied().chain(added).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_replicas_keep_the_old_ones_and_follow_the_leader() {
+        let ids = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
+        let brokers = ids(&[1, 2, 3]);
+
+        assert_eq!(with_more_replicas(&ids(&[2]), &brokers, 2), ids(&[2, 3]));
+        assert_eq!(with_more_replicas(&ids(&[3]), &brokers, 3), ids(&[3, 1, 2]));
+        assert_eq!(
+            with_more_replicas(&ids(&[3, 1]), &brokers, 5),
+            ids(&[3, 1, 2])
+        );
+    }
+}
