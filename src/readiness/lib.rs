@@ -28,6 +28,7 @@ mod rescue_topics;
 mod rights;
 mod selected;
 mod shortfall;
+mod size_limits;
 mod standby_start;
 mod tasks;
 mod topics;

@@ -31,6 +31,7 @@ mod restraint;
 mod role_changes;
 mod schedule;
 mod selection;
+mod size_limit;
 mod source_id;
 mod source_states;
 mod step_error;
@@ -191,6 +192,7 @@ struct TopicReconciler {
     is_known: bool,
     publication: Publication,
     has_unpublished: bool,
+    next_measurement: Instant,
 }
 
 impl TopicReconciler {
@@ -251,6 +253,7 @@ impl TopicReconciler {
             is_known: false,
             publication: Publication::new(Duration::ZERO, 0),
             has_unpublished: false,
+            next_measurement: Instant::now(),
         }
     }
 
@@ -425,6 +428,7 @@ impl TopicReconciler {
                 // Further notes can have become due meanwhile.
                 self.schedule.check_after(CHECK_PAUSE);
             }
+            Event::Measured => {}
             Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
                 self.on_source_states_changed();
@@ -525,6 +529,10 @@ impl TopicReconciler {
         match (source, destination) {
             (Ok(source), Ok(destination)) => {
                 self.reconcile_all(source, destination);
+                self.measure_copies(BySide {
+                    source,
+                    destination,
+                });
             }
             (Err(_), Ok(destination)) => {
                 self.take_destination(None, destination);
@@ -542,6 +550,21 @@ impl TopicReconciler {
             });
         }
         Ok(())
+    }
+
+    /// Measures the copies in each regular round, but not in the quick rounds after an error.
+    fn measure_copies(&mut self, listings: BySide<&Arc<Metadata>>) {
+        if !self.context.coordinates() || Instant::now() < self.next_measurement {
+            return;
+        }
+        self.next_measurement = Instant::now() + self.mirror.refresh_interval / 2;
+
+        let context = Arc::clone(&self.context);
+        let listings = listings.map(Arc::clone);
+        self.effects.push(Effect::run(async move {
+            let _noted = Box::pin(size_limit::note_excess(&context, listings)).await;
+            Event::Measured
+        }));
     }
 
     fn reconcile_all(&mut self, source: &Metadata, destination: &Metadata) {

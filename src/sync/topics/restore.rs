@@ -19,6 +19,7 @@ use truemirror_kafka::cluster::{Lane, Topics};
 use super::context::Context;
 use super::describe::{at_destination, destination_configs};
 use super::hand_over;
+use super::size_limit::keep_room;
 use super::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 use crate::configs::alter::alter;
 use crate::jobs::polls::PAUSES;
@@ -49,10 +50,11 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
             "the destination topic was deleted: truemirror does not restore its configs"
         );
         record.restored_configs.clear();
-    } else if !record.last_round_made
-        && let Some(groups) = &context.last_round
-    {
-        groups.of(topic).await;
+    } else if !record.last_round_made {
+        if let Some(groups) = &context.last_round {
+            groups.of(topic).await;
+        }
+        Box::pin(keep_room(context, vec![(topic, &mut record)])).await?;
     }
     record.last_round_made = true;
 
@@ -96,6 +98,13 @@ pub(super) async fn restore_together(
     if due.is_empty() {
         return Ok(());
     }
+
+    let unchecked = due.iter_mut().filter(|(_, record)| !record.last_round_made);
+    Box::pin(keep_room(
+        context,
+        unchecked.map(|(topic, record)| (&*topic, record)).collect(),
+    ))
+    .await?;
 
     let mut rounds = Vec::new();
     let mut changes = Vec::new();

@@ -84,6 +84,18 @@ async fn wait_end(cluster: &KafkaCluster, topic: &str, wanted: i64) {
     .await;
 }
 
+/// Each of these records takes a few bytes in its batch, and 78 bytes as a filler.
+async fn abort_small_records(cluster: &KafkaCluster, topic: &str, count: usize) {
+    let options = ProducerOptions::default().transactional(&unique("bulk-job"));
+    let producer = Producer::new(&cluster.direct_bootstrap(), &options.batches_of(count)).await;
+
+    producer.begin().await;
+    producer
+        .produce(topic, 0, &vec![TestRecord::new("k", "v"); count])
+        .await;
+    producer.abort().await;
+}
+
 /// Waits until `status` has these words, with any exit code.
 async fn wait_for_words(daemon: &mut Daemon, words: &str) -> String {
     poll_until(words, async || {
@@ -240,6 +252,37 @@ async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disast
         "{status}"
     );
     assert!(!status.contains("--delete"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_larger_than_its_original_keeps_room_until_its_fillers_are_gone() {
+    const LIMIT: &str = "20000";
+    let mut pair = Pair::start("oversized", &[("retention.bytes", LIMIT)]).await;
+    let topic = pair.topic.clone();
+    abort_small_records(pair.a, &topic, 1_000).await;
+    produce(pair.a, &topic, 0, &records(2, 1)).await;
+    wait_end(pair.b, &topic, 1_022).await;
+
+    done(
+        &mut pair.forth,
+        &["switch", "--mirror", "test", "--all", "--yes"],
+    )
+    .await;
+    let configs = pair
+        .b
+        .describe_config(&ConfigOf::Topic(topic.clone()))
+        .await;
+    let raised: u64 = configs["retention.bytes"].parse().unwrap();
+    assert!((78_000..100_000).contains(&raised), "{raised}");
+    let status = wait_for_words(&mut pair.forth, "[retention-raised]").await;
+    assert!(!status.contains("--add-config"), "{status}");
+
+    trim(pair.b, &topic, end_of(pair.b, &topic).await).await;
+    wait_for_words(
+        &mut pair.forth,
+        &format!("--add-config retention.bytes={LIMIT}"),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

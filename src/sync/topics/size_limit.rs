@@ -1,0 +1,279 @@
+//! Gives a stopped topic a `retention.bytes` with room for its fillers, and measures them while the
+//! source is still there. Must not calculate the limit: `domain::topics::size_limit` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tracing::warn;
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::size_limit::RaisedLimit;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::desired::ConfigChange;
+use truemirror_domain::topics::size_limit::{PartitionSizes, RETENTION_BYTES, is_negligible};
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::admin::effective;
+use truemirror_kafka::admin::log_sizes::log_sizes;
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+
+use super::context::Context;
+use super::describe::destination_defaults;
+use super::step_error::StepError;
+
+/// The longest wait for a size or an offset. Applications wait for the end of a stop, so a fact
+/// that takes longer stays unknown, and the topic gets more room instead.
+const TIME_LIMIT: Duration = Duration::from_secs(1);
+
+type Sizes = BTreeMap<TopicPartition, i64>;
+
+/// The `retention.bytes` that a stop restores; `None` if the mirror does not hold this config.
+fn restored_limit(record: &TopicValue) -> Option<ConfigChange> {
+    let mut configs = record.restored_configs.iter();
+    configs.find(|(key, _)| &**key == RETENTION_BYTES).cloned()
+}
+
+/// The limits that these restored configs put in force. Leaves out topics without a limit.
+async fn limits(
+    context: &Context,
+    restored: BTreeMap<Arc<str>, ConfigChange>,
+) -> Result<BTreeMap<Arc<str>, i64>, StepError> {
+    let mut default = None;
+    if restored.values().any(|(_, value)| value.is_none()) {
+        default = effective(&destination_defaults(context).await?).remove(RETENTION_BYTES);
+    }
+
+    let limits = restored.into_iter().filter_map(|(name, (_, value))| {
+        let limit: i64 = value.or_else(|| default.clone())?.parse().ok()?;
+        (limit >= 0).then_some((name, limit))
+    });
+    Ok(limits.collect())
+}
+
+/// Notes by how much each copy with a limit exceeds its original. A failover cannot measure that.
+pub(super) async fn note_excess(
+    context: &Context,
+    listings: BySide<Arc<Metadata>>,
+) -> Result<(), StepError> {
+    let restored = context.pick(|record| {
+        if record.is_held() {
+            restored_limit(record)
+        } else {
+            None
+        }
+    });
+    let limits = limits(context, restored).await?;
+    let topics: Vec<_> = limits.keys().cloned().collect();
+
+    // In this order, new records cannot make a copy seem larger than its original.
+    let time_limit = context.request_timeout;
+    let copies = log_sizes(
+        &context.destination,
+        &listings.destination.topics,
+        &topics,
+        time_limit,
+    )
+    .await;
+    let originals = log_sizes(
+        &context.source,
+        &listings.source.topics,
+        &topics,
+        time_limit,
+    )
+    .await;
+
+    let model = context.states.model();
+    let noted = model.note_values(NoteKind::ExcessBytes, &context.mirror, Note::excess_bytes);
+    let mut changed = Vec::new();
+    for (name, limit) in limits {
+        let Some(copy) = listings.destination.topics.get(&name) else {
+            continue;
+        };
+        let excess = copy.partitions.keys().try_fold(0_i64, |most, index| {
+            let partition = TopicPartition::of(&name, *index);
+            Some(
+                most.max(
+                    copies
+                        .get(&partition)?
+                        .saturating_sub(*originals.get(&partition)?),
+                ),
+            )
+        });
+
+        let is_noted = |excess: &i64| {
+            noted
+                .get(&name)
+                .is_some_and(|noted| is_negligible(excess.saturating_sub(*noted), limit))
+        };
+        if let Some(excess) = excess.filter(|excess| !is_noted(excess)) {
+            changed.push((name, Note::ExcessBytes(excess)));
+        }
+    }
+
+    if !changed.is_empty() {
+        context
+            .states
+            .set_each_note(&context.mirror, changed)
+            .await?;
+    }
+    Ok(())
+}
+
+/// The facts about the stopped topics that have a limit.
+struct Measured {
+    listing: Arc<Metadata>,
+    sizes: BySide<Sizes>,
+    starts: BTreeMap<Arc<str>, OffsetsByPartition>,
+    ends: BTreeMap<Arc<str>, OffsetsByPartition>,
+}
+
+/// Raises the `retention.bytes` in the records of stopped topics whose copies need more room than
+/// their originals. Must come before these configs are restored, and only until the records are
+/// stored with `last_round_made`: a raised limit must not be raised again.
+pub(super) async fn keep_room(
+    context: &Context,
+    stopped: Vec<(&Arc<str>, &mut TopicValue)>,
+) -> Result<(), StepError> {
+    let values = stopped
+        .iter()
+        .filter_map(|(name, record)| Some((Arc::clone(name), restored_limit(record)?)));
+    let limits = limits(context, values.collect()).await?;
+    if limits.is_empty() {
+        return Ok(());
+    }
+    let measured = Box::pin(measure(context, limits.keys().cloned().collect())).await?;
+
+    let mut notes = Vec::new();
+    for (name, record) in stopped {
+        let limit = limits.get(name);
+        let Some(raised) = limit.and_then(|limit| raised_limit(context, name, *limit, &measured))
+        else {
+            continue;
+        };
+
+        warn!(
+            mirror = %context.mirror, topic = %name,
+            limit = raised.original, raised_to = raised.raised,
+            "the copy may be larger than its original, so truemirror raises retention.bytes; \
+             truemirror status says when the limit can go back"
+        );
+        for (key, value) in &mut record.restored_configs {
+            if &**key == RETENTION_BYTES {
+                *value = Some(raised.raised.to_string().into());
+            }
+        }
+        notes.push((Arc::clone(name), Note::LimitRaised(raised)));
+    }
+
+    if !notes.is_empty() {
+        context.states.set_each_note(&context.mirror, notes).await?;
+    }
+    Ok(())
+}
+
+async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<Measured, StepError> {
+    let destination = &context.destination;
+    let listing = destination.refresh(Topics::Named(topics.clone())).await?;
+    let offsets = async |kind| {
+        let reading = topic_ends(destination, &listing, &topics, kind);
+        timeout(TIME_LIMIT, reading).await.unwrap_or_default()
+    };
+
+    // A failover must not wait for a source that was silent during its stop.
+    let stops = context.states.model().stop_notes(&context.mirror);
+    let mut with_source = topics.clone();
+    with_source.retain(|name| {
+        stops
+            .get(name)
+            .is_none_or(|stop| stop.source_has_answered && !stop.is_abandoned)
+    });
+    let source_leaders = context.source.leaders();
+
+    let (source_sizes, destination_sizes, starts, ends) = tokio::join!(
+        log_sizes(
+            &context.source,
+            &source_leaders.topics,
+            &with_source,
+            TIME_LIMIT
+        ),
+        log_sizes(destination, &listing.topics, &topics, TIME_LIMIT),
+        offsets(OffsetKind::LogStart),
+        offsets(OffsetKind::HighWatermark),
+    );
+    Ok(Measured {
+        listing,
+        sizes: BySide {
+            source: source_sizes,
+            destination: destination_sizes,
+        },
+        starts,
+        ends,
+    })
+}
+
+/// The limit that the topic needs; `None` if the gate lets `limit` pass.
+fn raised_limit(
+    context: &Context,
+    name: &Arc<str>,
+    limit: i64,
+    measured: &Measured,
+) -> Option<RaisedLimit> {
+    let model = context.states.model();
+    let excess_note = model.note(&NoteKind::ExcessBytes.of(&context.mirror, name));
+    let copy = measured.listing.topics.get(name)?;
+
+    let mut needed = limit;
+    let mut oversized_ends = OffsetsByPartition::new();
+    for index in copy.partitions.keys() {
+        let partition = TopicPartition::of(name, *index);
+        let offset_in = |offsets: &BTreeMap<Arc<str>, OffsetsByPartition>| {
+            offsets.get(name)?.get(index).copied()
+        };
+        let start = offset_in(&measured.starts).unwrap_or(0);
+        let end = offset_in(&measured.ends).or_else(|| context.stopped_end(name, *index));
+
+        let sizes = PartitionSizes {
+            copy: measured.sizes.destination.get(&partition).copied(),
+            original: measured.sizes.source.get(&partition).copied(),
+            last_excess: excess_note.as_ref().and_then(Note::excess_bytes).copied(),
+            offsets: end.unwrap_or(i64::MAX).saturating_sub(start),
+        };
+        let of_partition = sizes.needed_limit(limit);
+        if of_partition > limit {
+            needed = needed.max(of_partition);
+            oversized_ends.insert(*index, end.unwrap_or(i64::MAX));
+        }
+    }
+
+    let restore = Destruction::SizeLimit { limit, needed };
+    if restore.clearance().is_some() {
+        return None;
+    }
+    Some(RaisedLimit {
+        original: limit_of_owner(context, name, limit),
+        raised: needed,
+        log_ends: LogOffsets::new(copy.topic_id, oversized_ends),
+    })
+}
+
+/// The limit that the owner of the topic has chosen. `limit` can be one that an earlier stop at
+/// either site has raised, and that nobody has lowered again.
+fn limit_of_owner(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
+    let ours = context
+        .states
+        .model()
+        .note(&NoteKind::LimitRaised.of(&context.mirror, name));
+    let pair = context.upstream.model().zip(context.pair());
+    let theirs = pair.and_then(|(model, pair)| model.note(&NoteKind::LimitRaised.of(pair, name)));
+
+    let mut earlier = ours.iter().chain(&theirs).filter_map(Note::raised_limit);
+    earlier
+        .find(|earlier| earlier.raised == limit)
+        .map_or(limit, |earlier| earlier.original)
+}
