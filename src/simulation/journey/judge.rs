@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::sleep;
+use tracing::info;
 use truemirror_cli::exit::INCOMPLETE;
 use truemirror_cli::operate::OperateError;
 
@@ -91,7 +92,9 @@ impl Judge<'_> {
             let mut truth = self.loss_since(&before);
             let topics = verdict["topics"].as_array().unwrap();
             self.leave_out_stopped(&mut truth, |name| topics.iter().any(|topic| topic == name));
-            self.compare(command, statements::loss_in_status(verdict), &truth);
+            if !self.compare(command, statements::loss_in_status(verdict), &truth) {
+                info!("the false status: {}", serde_json::json!(verdicts));
+            }
 
             if statements::is_ready_in_status(&status, verdict) {
                 readiness.said_by.push("status");

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::Instant;
+use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::topics::read_only::rule;
 
 use super::Operator;
+use super::POLL_PAUSE;
 use crate::chance::below;
+use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
 
 pub(super) const KEYS: &str =
@@ -22,6 +25,8 @@ const HELPING_TIME: Duration = Duration::from_secs(45);
 
 /// A finding can be gone, or a turn can be ending, by the time of its remedy.
 const MOST_REFUSALS: usize = 2;
+
+const SWITCH_ATTEMPTS: usize = 5;
 
 /// The commands that the operator has run, and that `status` has advised ever since.
 #[derive(Debug, Default)]
@@ -34,6 +39,27 @@ struct Attempt {
     refusals: Vec<String>,
 }
 
+/// The use of a topic, as the operator knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// Applications use it on this cluster.
+    At(usize),
+    /// It was created just before a disaster, and its records are needed.
+    Stranded,
+    /// An administrator has deleted it on purpose.
+    Deleted,
+}
+
+/// A finding of `status` about one topic.
+struct Advice<'a> {
+    code: &'a str,
+    text: &'a str,
+    topic: &'a str,
+    /// The source of the mirror whose verdict has the finding.
+    site: usize,
+    usage: Usage,
+}
+
 /// The word behind `flag`.
 fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(flag)?;
@@ -42,12 +68,11 @@ fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
 }
 
 impl Operator<'_> {
-    /// Follows each remedy once. Fails unless the pair is ready and has no task. `site_of` gives
-    /// the cluster of a topic in use.
+    /// Follows each remedy once. Fails unless the pair is ready and has no task.
     pub(super) async fn follow_remedies(
         &self,
         attempts: &Attempts,
-        site_of: impl Fn(&str) -> Option<usize>,
+        usage_of: impl Fn(&str) -> Usage,
     ) -> Result<(), String> {
         let running = self.world.mirrors[below(2)]
             .borrow()
@@ -66,16 +91,27 @@ impl Operator<'_> {
                 if finding["severity"] != "note" && text.contains("set on_divergence = ") {
                     self.allow_repairs(site);
                 }
-                // A start is a choice between the clusters.
-                for remedy in statements::remedies_in(&text) {
-                    if remedy.verb != "start" {
-                        self.try_once(attempts, remedy).await;
+                let topics = finding["topics"].as_array().unwrap();
+                let advice = topics.iter().filter_map(Value::as_str).map(|topic| Advice {
+                    code: finding["code"].as_str().unwrap(),
+                    text: &text,
+                    topic,
+                    site,
+                    usage: usage_of(topic),
+                });
+                let advice: Vec<_> = advice.collect();
+
+                // A start is a choice between the clusters, and so is the repair of a topic that
+                // applications use.
+                if !self.keep_topics_in_use(&advice).await {
+                    for remedy in statements::remedies_in(&text) {
+                        if remedy.verb != "start" {
+                            self.try_once(attempts, remedy).await;
+                        }
                     }
                 }
-                let topics = finding["topics"].as_array().unwrap();
-                for topic in topics.iter().filter_map(Value::as_str) {
-                    self.choose_original(attempts, &text, topic, site, site_of(topic))
-                        .await;
+                for advice in &advice {
+                    self.choose_original(attempts, advice).await;
                 }
                 if let Some(id) = word_after(&text, "cluster_id = ") {
                     self.accept_cluster(id);
@@ -139,37 +175,65 @@ impl Operator<'_> {
         }
     }
 
+    /// Fails the topics over whose repair would hit the cluster of their applications. True if
+    /// there are such topics.
+    async fn keep_topics_in_use(&self, advice: &[Advice<'_>]) -> bool {
+        let mut has_such_topic = false;
+        for advice in advice {
+            if advice.text.contains("make it active: truemirror failover")
+                && advice.usage == Usage::At(1 - advice.site)
+            {
+                self.move_topic("failover", advice).await;
+                has_such_topic = true;
+            }
+        }
+        has_such_topic
+    }
+
+    /// True if the command has made the topic active at the destination of its mirror.
+    async fn move_topic(&self, verb: &str, advice: &Advice<'_>) -> bool {
+        let words = format!("{verb} --yes --timeout 20s --topics {}", advice.topic);
+        let running = self.world.mirrors[advice.site].borrow().command(&words);
+        running.await.is_done()
+    }
+
     /// A remedy can ask which cluster has the original.
-    async fn choose_original(
-        &self,
-        attempts: &Attempts,
-        text: &str,
-        topic: &str,
-        site: usize,
-        used_at: Option<usize>,
-    ) {
-        let named = word_after(text, "--bootstrap-server ")
-            .map(|address| usize::from(address.starts_with('b')));
-        if text.contains("--remove --force --deny-principal 'User:*'")
+    async fn choose_original(&self, attempts: &Attempts, advice: &Advice<'_>) {
+        let Advice {
+            text,
+            topic,
+            site,
+            usage,
+            ..
+        } = *advice;
+        let named_in = |command: &str| {
+            let line = text.split("; ").find(|line| line.contains(command))?;
+            let address = word_after(line, "--bootstrap-server ")?;
+            Some(usize::from(address.starts_with('b')))
+        };
+
+        if let Some(named) = named_in("--remove --force --deny-principal 'User:*'")
             && text.contains(&format!("--topic {topic}"))
         {
             info!(topic, "the operator removes a fence");
-            self.world.clusters[named.unwrap()]
+            self.world.clusters[named]
                 .state()
                 .acls
                 .remove(&rule(&topic.into()));
         }
 
-        let deletes_at = if text.contains("--delete") {
-            named
-        } else {
-            None
+        let deletes_at = named_in("--delete");
+        let asks_for_intent = text.contains("deleted on purpose");
+        let original = match usage {
+            Usage::At(side) => Some(side),
+            Usage::Stranded => Some(site),
+            Usage::Deleted => (deletes_at.is_none() && !asks_for_intent).then_some(site),
         };
-        let original = used_at.or_else(|| deletes_at.is_none().then_some(site));
         let names_start = |site: &usize| {
             let mirror = &self.world.mirrors[*site].borrow().name;
             text.contains(&format!("truemirror start --mirror {mirror}"))
         };
+
         if let Some(site) = original.filter(names_start) {
             let start = Remedy {
                 verb: "start".to_owned(),
@@ -177,19 +241,53 @@ impl Operator<'_> {
                 topics: topic.to_owned(),
             };
             self.try_once(attempts, start).await;
-        } else if let Some(used_at) = used_at
-            && deletes_at == Some(used_at)
-            && text.contains("add the partitions at")
+            if usage == Usage::Stranded && text.contains("move the topic there") {
+                self.bring_to_applications(advice).await;
+            }
+        } else if let Some(named) = named_in("--partitions")
+            && (deletes_at.is_none() || deletes_at == original || chance(50))
         {
-            let count = self.world.clusters[used_at].state().topics[topic]
-                .partitions
-                .len();
-            info!(topic, count, "the operator adds partitions");
-            self.world.clusters[1 - used_at].change(|state| state.widen(topic, count));
-        } else if let Some(site) = deletes_at {
-            info!(side = site, topic, "the operator deletes a topic");
-            self.world.delete_topic(&self.world.clusters[site], topic);
+            self.add_partitions(named, advice);
+        } else if let Some(side) = deletes_at {
+            // The records of this topic stay needed, so a wrong command breaks the law.
+            info!(side, topic, "the operator runs a printed deletion");
+            self.world.clusters[side].change(|state| state.delete_topic(topic));
+        } else if asks_for_intent && usage != Usage::Stranded {
+            let side = if advice.code == "source-topic-deleted" {
+                1 - site
+            } else {
+                site
+            };
+            info!(side, topic, "the operator completes a deletion");
+            self.world.delete_topic(&self.world.clusters[side], topic);
         }
+    }
+
+    /// Switches a topic that the operator has just started, as soon as its copy is complete.
+    async fn bring_to_applications(&self, advice: &Advice<'_>) {
+        for _ in 0..SWITCH_ATTEMPTS {
+            if self.move_topic("switch", advice).await {
+                return;
+            }
+            sleep(POLL_PAUSE * 3).await;
+        }
+    }
+
+    fn add_partitions(&self, side: usize, advice: &Advice<'_>) {
+        let topic = advice.topic;
+        let flags = format!("--alter --topic {topic} --partitions ");
+        let Some(count) = word_after(advice.text, &flags).and_then(|count| count.parse().ok())
+        else {
+            return;
+        };
+
+        info!(topic, count, "the operator adds partitions");
+        self.world.clusters[side].change(|state| {
+            state
+                .topics
+                .contains_key(topic)
+                .then(|| state.widen(topic, count))
+        });
     }
 
     fn accept_cluster(&self, id: &str) {

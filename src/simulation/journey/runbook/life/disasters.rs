@@ -1,5 +1,5 @@
-//! The disasters in the life of a pair: deaths, split sites and a release by hand. The next one can
-//! come before the pair has recovered.
+//! The disasters in the life of a pair: deaths, split sites, a lost state topic and a release by
+//! hand. The next one can come before the pair has recovered.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_cli::operate::OperateError;
 use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_domain::types::TopicPartition;
 
 use super::{Life, pause};
 use crate::chance::{below, chance, millis_below, one_of};
@@ -20,6 +21,9 @@ impl Life<'_> {
     /// The cluster of the new topics dies. Its replacement may die too before it returns.
     pub(super) async fn lose_main_cluster(&mut self) {
         let mut dead = self.main;
+        if chance(40) {
+            self.grow_at_last_moment();
+        }
         self.kill(dead).await;
         self.fail_over(1 - dead).await;
 
@@ -29,7 +33,56 @@ impl Life<'_> {
             self.fail_over(dead).await;
             dead = 1 - dead;
         }
+
+        if chance(15) && self.has_one_side() {
+            self.lose_state_topic(self.main);
+        }
+        // The brokers apply their retention before truemirror runs beside them.
+        if chance(50) {
+            for name in Vec::from_iter(self.used.keys().copied()) {
+                self.apply_retention(name, dead);
+            }
+        }
         self.revive(dead).await;
+    }
+
+    /// The cluster of the new topics gets a partition or a topic with records that no mirror sees.
+    fn grow_at_last_moment(&mut self) {
+        let side = self.main;
+        let cluster = &self.world.clusters[side];
+
+        let partition = if chance(50) && self.used["t0"].side == side {
+            let count = cluster.state().topics["t0"].partitions.len();
+            cluster.change(|state| state.widen("t0", count + 1));
+            TopicPartition::new("t0", count.try_into().unwrap())
+        } else {
+            let name = format!("t-late{}", self.steps);
+            cluster.change(|state| state.create_topic(&name, 1, Configs::new()));
+            let partition = TopicPartition::new(&name, 0);
+            self.stranded.insert(name);
+            partition
+        };
+        self.produce(&partition, side);
+    }
+
+    /// Somebody deletes the state topic while no process runs beside it.
+    pub(super) fn lose_state_topic(&self, side: usize) {
+        info!(side, "a cluster loses its state topic");
+        self.world.mirrors[1 - side].borrow_mut().kill_all();
+        self.world
+            .delete_topic(&self.world.clusters[side], "__mirror_state");
+
+        let state = self.world.clusters[side].state();
+        let fences = state.acls.iter().filter(|rule| is_denial(rule));
+        self.forgotten_fences.borrow_mut()[side].extend(fences.cloned());
+    }
+
+    /// truemirror cannot tell these ACLs from those of an administrator, so `status` asks for their
+    /// removal.
+    pub(super) fn remove_forgotten_fences(&self) {
+        for (cluster, fences) in self.world.clusters.iter().zip(self.forgotten_fences.take()) {
+            cluster.state().acls.retain(|rule| !fences.contains(rule));
+        }
     }
 
     /// Neither site reaches the other cluster, and operators fail over at either site.
@@ -84,6 +137,7 @@ impl Life<'_> {
                 state.topics.get_mut(*name).unwrap().configs = Configs::new();
             }
         });
+        self.main = to;
         self.move_applications(to);
 
         beside.borrow_mut().is_installed = true;

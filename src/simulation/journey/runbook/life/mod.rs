@@ -1,10 +1,15 @@
 //! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both
 //! clusters between the switches.
+//!
+//! [`Life::check`] has the law. No acknowledged record disappears through an act or a remedy of
+//! truemirror, unless it is in a rescue topic or the active cluster's own retention has removed it.
+//! And no record leaves the cluster of the applications.
 
 mod disasters;
+mod retention;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::sleep;
 use tracing::info;
@@ -13,7 +18,7 @@ use truemirror_domain::topics::write_fence::denial;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::Operator;
-use super::remedies::{Attempts, KEYS};
+use super::remedies::{Attempts, KEYS, Usage};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
 use crate::journey::judge::Judge;
@@ -30,6 +35,9 @@ struct Used {
     records: RefCell<Numbers>,
     /// Readers, and whether they have their right.
     rights: BTreeMap<AclRule, bool>,
+    /// The records of the first partition that the retention of a standby has removed, with their
+    /// offsets. The other cluster must keep them.
+    dropped: BTreeMap<u64, i64>,
 }
 
 impl Used {
@@ -47,7 +55,11 @@ struct Life<'w> {
     operator: Operator<'w>,
     world: &'w World,
     used: BTreeMap<&'static str, Used>,
-    /// The cluster of new topics: that of the last command for all topics.
+    /// Topics that only a dead cluster has had, and whose records the applications still need.
+    stranded: BTreeSet<String>,
+    /// The ACLs that a site has forgotten with its state topic, by cluster.
+    forgotten_fences: RefCell<[Vec<AclRule>; 2]>,
+    /// The cluster of new topics: that of all topics, or else that of the last command for all.
     main: usize,
     steps: usize,
     /// The paths of the processes can be cut.
@@ -78,6 +90,8 @@ pub(in crate::journey) async fn live(world: &World) {
         operator: Operator::new(world),
         world,
         used: BTreeMap::new(),
+        stranded: BTreeSet::new(),
+        forgotten_fences: RefCell::default(),
         main: 0,
         steps: 0,
         has_network,
@@ -174,10 +188,12 @@ impl<'w> Life<'w> {
         };
 
         let cluster = &self.world.clusters[side];
-        let has_one_side = self.used.values().all(|used| used.side == self.main);
-        match below(17) {
+        let has_one_side = self.has_one_side();
+        match below(22) {
             0..3 if name != "t0" => {
                 self.used.remove(name);
+                self.give_up_records_of(name);
+                self.follow_applications();
                 for side in sides(side) {
                     info!(side, name, "an administrator deletes a topic");
                     self.world.delete_topic(&self.world.clusters[side], name);
@@ -202,7 +218,7 @@ impl<'w> Life<'w> {
                 info!(side, name, "an administrator deletes a group");
                 cluster.state().groups.remove(name);
             }
-            7 => self.switch(Some(name), 1 - side).await,
+            7 | 16 => self.switch(Some(name), 1 - side).await,
             8 | 9 => self.switch(None, 1 - self.main).await,
             10 => {
                 for _ in 0..=below(3) {
@@ -215,7 +231,37 @@ impl<'w> Life<'w> {
             13 => Box::pin(self.lose_main_cluster()).await,
             14 if self.has_network => Box::pin(self.split_sites()).await,
             15 if chance(40) && has_one_side => Box::pin(self.release_by_hand()).await,
+            17 | 18 => self.apply_retention(name, one_of(&[0, 1])),
+            19 if chance(50) && has_one_side => {
+                self.settle().await;
+                self.lose_state_topic(self.main);
+            }
             _ => self.write_when_allowed(name, side).await,
+        }
+    }
+
+    fn has_one_side(&self) -> bool {
+        self.used.values().all(|used| used.side == self.main)
+    }
+
+    /// New topics belong to the cluster that has all applications.
+    fn follow_applications(&mut self) {
+        if !self.has_applications_at(self.main) {
+            self.main = 1 - self.main;
+        }
+    }
+
+    /// An administrator deletes a topic on purpose, so nobody needs its records on either cluster.
+    fn give_up_records_of(&self, name: &str) {
+        for cluster in &self.world.clusters {
+            let state = cluster.state();
+            let partitions = state
+                .topics
+                .get(name)
+                .into_iter()
+                .flat_map(|topic| &topic.partitions);
+            let records = partitions.flat_map(|partition| numbers(&partition.log));
+            self.world.applications.borrow_mut().expire(records);
         }
     }
 
@@ -240,6 +286,7 @@ impl<'w> Life<'w> {
                 id,
                 records: RefCell::default(),
                 rights: BTreeMap::new(),
+                dropped: BTreeMap::new(),
             },
         );
 
@@ -294,13 +341,7 @@ impl<'w> Life<'w> {
             return;
         }
 
-        info!(side, name, "a producer writes");
-        let mut applications = self.world.applications.borrow_mut();
-        let written = applications.write_as_forgotten(cluster, &partition, false);
-        if self.world.mirrors[side].borrow().settings().rescue {
-            applications.acknowledge(written);
-        }
-
+        let written = self.produce(&partition, side);
         if is_active {
             let offset = cluster.state().partition(name, 0).unwrap().log.end();
             self.used[name].records.borrow_mut().extend(written);
@@ -312,6 +353,17 @@ impl<'w> Life<'w> {
                 },
             );
         }
+    }
+
+    /// With `rescue = false`, a repair may give up the record.
+    fn produce(&self, partition: &TopicPartition, side: usize) -> Option<u64> {
+        info!(side, %partition, "a producer writes");
+        let mut applications = self.world.applications.borrow_mut();
+        let written = applications.write_as_forgotten(&self.world.clusters[side], partition, false);
+        if self.world.mirrors[side].borrow().settings().rescue {
+            applications.acknowledge(written);
+        }
+        written
     }
 
     fn change_right(&mut self, name: &str) {
@@ -348,12 +400,17 @@ impl<'w> Life<'w> {
     }
 
     async fn follow_remedies(&self) -> Result<(), String> {
-        let outcome = self
-            .operator
-            .follow_remedies(&self.attempts, |name| Some(self.used.get(name)?.side))
-            .await;
+        let usage = |name: &str| match self.used.get(name) {
+            Some(used) => Usage::At(used.side),
+            None if self.stranded.contains(name) => Usage::Stranded,
+            None => Usage::Deleted,
+        };
+        let outcome = self.operator.follow_remedies(&self.attempts, usage).await;
         self.check();
-        if outcome.is_err() {
+        if let Err(findings) = &outcome {
+            if findings.contains("remove any ACL that denies a right") {
+                self.remove_forgotten_fences();
+            }
             sleep(super::POLL_PAUSE * 3).await;
         }
         outcome
@@ -404,20 +461,22 @@ impl<'w> Life<'w> {
             .filter(|(name, used)| is_moved(name, used));
         for (name, used) in moved {
             let [mut old, mut new] = [1 - to, to].map(|side| self.world.clusters[side].state());
+            let dropped: Numbers = used.dropped.keys().copied().collect();
             let [before, after] = [&old, &new].map(|state| {
                 let partitions = state.topics.get(*name)?.partitions.iter();
-                Some(Vec::from_iter(
-                    partitions.map(|partition| numbers(&partition.log)),
-                ))
+                let records = partitions.map(|partition| &numbers(&partition.log) - &dropped);
+                Some(Vec::from_iter(records))
             });
             assert_eq!(before, after, "a switch leaves records of {name} behind");
 
+            // An offset that retention has passed stands for the start of the log.
+            let start = new.topics[*name].partitions[0].log.start();
             let [before, after] = [&mut old, &mut new].map(|state| {
                 state
                     .group(name)
                     .offsets
                     .get(&TopicPartition::new(name, 0))
-                    .map(|commit| commit.offset)
+                    .map(|commit| commit.offset.max(start))
             });
             assert!(
                 before.is_none() || before == after,
@@ -435,6 +494,7 @@ impl<'w> Life<'w> {
         if only.is_none() {
             self.main = to;
         }
+        self.follow_applications();
         self.check();
     }
 

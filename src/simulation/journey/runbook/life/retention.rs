@@ -1,0 +1,62 @@
+//! The retention of either cluster in the life of a pair. Only the active cluster's retention gives
+//! records up.
+
+use std::collections::BTreeMap;
+
+use tracing::info;
+
+use super::Life;
+use crate::chance::offset_between;
+use crate::journey::applications::{Numbers, number};
+
+impl Life<'_> {
+    /// A cluster removes the first records of a topic, if the configs in force allow it.
+    pub(super) fn apply_retention(&mut self, name: &str, side: usize) {
+        let before = self.world.records();
+        let Some((start, removed)) = self.remove_first_records(name, side) else {
+            return;
+        };
+        let used = self.used.get_mut(name).unwrap();
+        let mut applications = self.world.applications.borrow_mut();
+
+        if side != used.side {
+            applications.expire(&before - &self.world.records());
+            used.dropped.extend(removed);
+            return;
+        }
+
+        // The copy follows this start, so it also loses the records that a standby has dropped.
+        let overtaken = used.dropped.iter().filter(|(_, offset)| **offset < start);
+        let given_up: Numbers = overtaken
+            .map(|(number, _)| number)
+            .chain(removed.keys())
+            .copied()
+            .collect();
+        used.records
+            .borrow_mut()
+            .retain(|number| !given_up.contains(number));
+        used.dropped.extend(removed);
+        applications.expire(given_up);
+    }
+
+    /// Returns the new log start, and the removed records with their offsets.
+    fn remove_first_records(&self, name: &str, side: usize) -> Option<(i64, BTreeMap<u64, i64>)> {
+        self.world.clusters[side].change(|state| {
+            state.partition(name, 0).ok()?;
+            if state.config(name, "retention.ms") == "-1" {
+                return None;
+            }
+
+            let log = &mut state.partition(name, 0).ok()?.log;
+            let old_start = log.start();
+            let records = log.committed();
+            log.expire(offset_between(old_start, log.last_stable()));
+            let start = log.start();
+            info!(side, name, start, "retention removes records");
+
+            let removed = records.iter().filter(|record| record.offset < start);
+            let removed = removed.filter_map(|record| Some((number(record)?, record.offset)));
+            (start > old_start).then(|| (start, removed.collect()))
+        })
+    }
+}
