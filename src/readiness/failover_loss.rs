@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
@@ -49,9 +50,21 @@ impl MirrorView<'_> {
         let at_destination = partitions_at(self.destination);
 
         let time_limit = self.source.time_limit;
-        let copies = read_copies(self.destination.cluster, &at_destination, time_limit).await;
-        let originals = read_originals(self.source.cluster, &at_source, time_limit).await;
-        BothLogs { copies, originals }
+        let read = async || BothLogs {
+            copies: read_copies(self.destination.cluster, &at_destination, time_limit).await,
+            originals: read_originals(self.source.cluster, &at_source, time_limit).await,
+        };
+
+        // A lost connection must not hide a finding. A silent leader gets no second wait.
+        let begun = Instant::now();
+        let logs = read().await;
+        let is_complete =
+            logs.copies.len() == at_destination.len() && logs.originals.len() == at_source.len();
+        if is_complete || begun.elapsed() >= time_limit {
+            logs
+        } else {
+            read().await
+        }
     }
 
     /// Leaves out a topic unless all of its leaders have responded.
