@@ -260,6 +260,9 @@ impl Operator<'_> {
             };
             info!(side, topic, "the operator completes a deletion");
             self.world.delete_topic(&self.world.clusters[side], topic);
+        } else if advice.code == "source-topic-deleted" && usage == Usage::Stranded {
+            // The cluster of the original was built again, so only the copy has the records.
+            self.move_topic("failover", advice).await;
         }
     }
 
