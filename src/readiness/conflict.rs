@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::clusters::{ClusterFacts, TopicEnds};
@@ -41,16 +40,12 @@ impl MirrorView<'_> {
         // The order of the names does not depend on who asks, so both sites show the same text.
         sites.sort();
 
-        let clusters = BySide {
-            source: self.source.name,
-            destination: self.destination.name,
-        };
         let words = in_words(&topics);
         let cause = match planned().find_map(|topic| topic.lost_records_at) {
             Some(side) => format!(
                 "the state topic on {} has lost its records of {words}, so the active cluster is \
                  unknown",
-                clusters[side]
+                self.cluster(side).name
             ),
             None => format!("both clusters have taken over {words} without knowing of each other"),
         };
