@@ -24,8 +24,8 @@ const LAST_ROUND_TRIES: u32 = 4;
 
 impl OffsetCopy {
     /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
-    /// True if all commits have arrived.
-    async fn copy_last_commits(&mut self, scope: &Scope) -> bool {
+    /// True if all commits have arrived. `last_error` outlives a cancellation of this call.
+    async fn copy_last_commits(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < LAST_ROUND_TRIES {
             let has_failed = unreached_rounds > 0;
@@ -34,12 +34,16 @@ impl OffsetCopy {
             }
 
             match self.round(scope).await {
-                Some(Err(RoundError::Passing(_))) => {}
-                Some(Err(RoundError::Unreached(_))) => {
-                    unreached_rounds = unreached_rounds.saturating_add(1)
+                Some(Err(RoundError::Passing(error))) => *last_error = Some(error),
+                Some(Err(RoundError::Unreached(error))) => {
+                    *last_error = Some(error);
+                    unreached_rounds = unreached_rounds.saturating_add(1);
                 }
                 Some(Ok(())) | None => return self.context.source_contact.view().reachable,
-                Some(Err(RoundError::Failed(_) | RoundError::Said(_))) => return false,
+                Some(Err(RoundError::Failed(error) | RoundError::Said(error))) => {
+                    *last_error = Some(error);
+                    break;
+                }
             }
             sleep(LAST_ROUND_PAUSE).await;
         }
@@ -78,8 +82,10 @@ impl OffsetCopy {
     /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
     /// outside of their logs.
     async fn last_round(&mut self, scope: &Scope) {
+        let mut last_error = None;
         let (is_copied, wait_reason) = loop {
-            let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
+            let copying = self.copy_last_commits(scope, &mut last_error);
+            let is_copied = timeout(LAST_ROUND, copying).await == Ok(true);
             let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
             if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
             {
@@ -98,6 +104,7 @@ impl OffsetCopy {
         if !is_copied && let Some(first) = copies.keys().next() {
             warn!(
                 mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
+                error = last_error.as_deref().unwrap_or("a broker did not respond in time"),
                 "the stop cannot copy the last group offsets, so groups continue at the offsets of \
                  an earlier round. A group that began to read a topic after that round has no \
                  offset here: start it with auto.offset.reset=earliest"
