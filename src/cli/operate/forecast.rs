@@ -47,6 +47,8 @@ pub(super) struct Losses<'f> {
     rows: Vec<Row<'f>>,
     /// The topics whose clients may use the source, and that have no row.
     uncounted: Vec<String>,
+    /// Why the source may also have records in topics that nobody can name.
+    doubt: Option<String>,
     /// The mirror's `metadata_refresh_interval`, if the source has not listed its topics.
     unlisted_time: Option<Duration>,
     forecast: Option<&'f MirrorForecast>,
@@ -289,6 +291,7 @@ impl Forecast {
         Losses {
             unlisted_time,
             uncounted: uncounted.into_iter().collect(),
+            doubt: verdict.doubt.clone(),
             rows,
             forecast,
         }
@@ -390,8 +393,10 @@ impl Losses<'_> {
     pub(super) fn total(&self) -> Loss {
         let counted = self.rows.iter().map(|row| row.loss);
         let uncounted = self.uncounted.iter();
+        let unnamed = self.doubt.iter();
         let total: Loss = counted
             .chain(uncounted.map(|_| Loss::unknown(Unknown::NotCopied)))
+            .chain(unnamed.map(|_| Loss::unknown(Unknown::Unreported)))
             .sum();
         self.with_unlisted(total)
     }
@@ -609,6 +614,7 @@ impl Losses<'_> {
         if errors.is_empty() {
             Ok(())
         } else {
+            errors.extend(self.doubt.clone());
             Err(OperateError::AboveLimit(errors.join("; ")))
         }
     }
@@ -836,6 +842,31 @@ mod tests {
                 .text(NAMES, SourceContact::Silent)
                 .contains("invoices")
         );
+    }
+
+    #[test]
+    fn the_total_has_no_bound_if_the_source_may_have_further_topics() {
+        let forecast = Forecast {
+            mirror: mirror(),
+            forecast: Some(forecast()),
+            refresh_interval: None,
+            observations: observations(),
+        };
+        let verdict = StopVerdict {
+            doubt: Some("the state topic of eu is not read".to_owned()),
+            ..StopVerdict::default()
+        };
+
+        let losses = forecast.losses(&Selection::of_or_all(&[]), &verdict);
+        assert_eq!(losses.total().records().most, None);
+        assert_eq!(losses.total().time(), None);
+
+        let limits = LimitArgs {
+            max_loss: None,
+            max_lag: Some(Duration::MAX),
+        };
+        let error = losses.check_limits(&limits).unwrap_err().to_string();
+        assert!(error.contains("the state topic of eu"), "{error}");
     }
 
     #[test]

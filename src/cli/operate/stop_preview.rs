@@ -216,7 +216,7 @@ impl<'p> Preview<'p> {
         let counted = self.losses().map_or(unknown, |losses| losses.total());
         // Without an answer of the source, an empty forecast proves nothing.
         let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Answers;
-        let loss = if is_unproven || self.verdict.doubt.is_some() {
+        let loss = if is_unproven {
             [counted, unknown].into_iter().sum()
         } else {
             counted
@@ -257,10 +257,6 @@ impl<'p> Preview<'p> {
         let losses = self
             .losses()
             .ok_or_else(|| OperateError::AboveLimit("the loss is unknown".to_owned()))?;
-        losses.check_limits(limits)?;
-        match &self.verdict.doubt {
-            Some(doubt) => Err(OperateError::AboveLimit(doubt.clone())),
-            None => Ok(()),
-        }
+        losses.check_limits(limits)
     }
 }
