@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::notes::NoteKind;
@@ -78,6 +79,9 @@ impl MirrorView<'_> {
         if let Some(only_at_source) = problems.by_cause.get(&UnreadyCause::OnlyAtStandby) {
             moving.extend(only_at_source.topics.iter().cloned());
         }
+        if self.source.listing.is_none() && self.leads() {
+            moving.extend(self.topics_without_direction());
+        }
         moving.retain(|name| !self.source.lacks_topic(name));
 
         let mut findings = Vec::new();
@@ -87,6 +91,16 @@ impl MirrorView<'_> {
         }
         findings.extend(hidden.findings);
         (findings, moving)
+    }
+
+    /// The selected topics of a pair that neither mirror copies, as after the loss of a state topic.
+    /// An unreachable source may have records of any age in them, so they count for the loss.
+    fn topics_without_direction(&self) -> impl Iterator<Item = Arc<str>> {
+        let planned = self.plan.into_iter().flat_map(|plan| &plan.topics);
+        planned
+            .filter(|(_, topic)| topic.direction == Direction::Open)
+            .map(|(name, _)| Arc::clone(name))
+            .filter(|name| self.inspector.selector.selects_name(name))
     }
 
     fn apply_plan(
