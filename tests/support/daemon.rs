@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::settings::Settings;
 use super::{HANG, poll_until, process};
 
 /// A running daemon. Dropping it kills it; its directory stays when the test panics.
@@ -30,19 +31,17 @@ pub struct Daemon {
 /// The configuration of one that shares the work under this name. `more` are further lines of its
 /// group.
 pub fn member(config: &str, name: &str, more: &str) -> String {
-    config.replace(
-        "[group]\n",
-        &format!("[group]\nmember_id = \"{name}\"\n{more}\n"),
-    )
+    config.set("group.member_id", name).set_lines("group", more)
 }
 
 /// The configuration of one that stands beside this broker of the destination.
 pub fn beside(config: &str, broker_id: i32) -> String {
-    config.replacen(
-        "[destination]\n",
-        &format!("[destination]\nbroker_id = {broker_id}\n"),
-        1,
-    )
+    config.set("destination.broker_id", i64::from(broker_id))
+}
+
+/// The configuration of another deployment, whose state topic and group have this name.
+pub fn with_state_topic(config: &str, name: &str) -> String {
+    config.set("state.topic", name).set("group.id", name)
 }
 
 /// A line of `[group]`: the shortest session that brokers allow by default
@@ -80,7 +79,7 @@ const UNVERIFIED: &str = "[verify]\nenabled = false";
 
 /// The same configuration with background comparisons every second.
 pub fn verified(config: &str) -> String {
-    config.replacen(UNVERIFIED, "[verify]\ninterval = \"1s\"", 1)
+    config.unset("verify.enabled").set("verify.interval", "1s")
 }
 
 /// The usual configuration: one mirror of `topics` (a TOML list of patterns is made of them), all

@@ -35,6 +35,7 @@ pub mod proxy;
 pub mod raw;
 pub mod security;
 pub mod segments;
+pub mod settings;
 pub mod shell;
 pub mod slots;
 pub mod status;

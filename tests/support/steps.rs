@@ -20,6 +20,7 @@ use super::kafka::{KafkaCluster, REQUEST_TIMED_OUT};
 use super::operate::done;
 use super::process::free_port;
 use super::producer::{Producer, ProducerOptions, TestRecord};
+use super::settings::Settings;
 use super::status::{count, is_in, partitions};
 use super::{client, poll_until};
 
@@ -45,14 +46,29 @@ pub async fn end(daemon: &mut Daemon) {
     assert_eq!(ended.code(), Some(0), "{:#?}", daemon.log());
 }
 
-/// Changes the configuration of a daemon, at once: one that runs never finds half of it.
-pub fn reconfigure(daemon: &Daemon, from: &str, to: &str) {
+/// Edits the configuration file atomically, so that a running daemon never reads half of it. Panics
+/// if the edit changes nothing.
+pub fn reconfigure(daemon: &Daemon, edit: impl FnOnce(&str) -> String) {
     let file = daemon.config_file();
     let text = std::fs::read_to_string(&file).unwrap();
-    assert!(text.contains(from), "{from} in\n{text}");
+    let edited = edit(&text);
+    assert_ne!(edited, text, "the edit changes nothing");
+
     let new = file.with_extension("new");
-    std::fs::write(&new, text.replace(from, to)).unwrap();
+    std::fs::write(&new, edited).unwrap();
     std::fs::rename(&new, &file).unwrap();
+}
+
+/// Edits the configuration file of a running daemon, and waits until the daemon has reloaded it.
+pub async fn reload(daemon: &Daemon, edit: impl FnOnce(&str) -> String) {
+    let reloads = || daemon.log_lines_with(&["configuration reloaded"]).len();
+    let before = reloads();
+
+    reconfigure(daemon, edit);
+    poll_until("the daemon reloads its configuration", async || {
+        (reloads() > before).then_some(()).ok_or_else(String::new)
+    })
+    .await;
 }
 
 /// Writes records with the usual producer.
@@ -137,16 +153,14 @@ pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Du
     asked.elapsed()
 }
 
-/// Restarts the daemon with a source address at which nothing listens, and returns this address.
-/// The new process cannot tell how far the old process has sent records, so a stop writes its
-/// control record.
-pub async fn restart_without_source(daemon: &mut Daemon, source: &KafkaCluster) -> String {
+/// Restarts the daemon with a source address at which nothing listens. The new process cannot tell
+/// how far the old process has sent records, so a stop writes its control record.
+pub async fn restart_without_source(daemon: &mut Daemon) {
     let dead = format!("127.0.0.1:{}", free_port());
     end(daemon).await;
-    reconfigure(daemon, &source.bootstrap(), &dead);
+    reconfigure(daemon, |file| file.set_servers("mirror.source", &dead));
     daemon.start_again();
     daemon.wait_logged(&["cluster cannot be reached"]).await;
-    dead
 }
 
 /// Stops a copied topic of one partition so that it ends with a control record, as after every stop
@@ -157,11 +171,13 @@ pub async fn stop_with_control_record(
     topic: &str,
 ) {
     let copied = end_of(destination, topic).await;
-    let dead = restart_without_source(daemon, source).await;
+    restart_without_source(daemon).await;
     stop_and_time(daemon, topic, 1).await;
     assert_eq!(end_of(destination, topic).await, copied + 1);
     end(daemon).await;
-    reconfigure(daemon, &dead, &source.bootstrap());
+    reconfigure(daemon, |file| {
+        file.set_servers("mirror.source", &source.bootstrap())
+    });
     daemon.start_again();
     wait_in(daemon, topic, 0, "STOPPED").await;
 }

@@ -20,6 +20,7 @@ use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Proxy, Rule};
 use crate::support::raw::{API_VERSIONS, FETCH, on_fetch_answer};
+use crate::support::settings::Settings;
 use crate::support::status::{Progress, is_in, scaled, wait_mirrored};
 use crate::support::steps::end_of;
 
@@ -39,13 +40,15 @@ pub(crate) async fn proxied_pair() -> Turn {
 
 fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout: &str) -> Daemon {
     let text = config(source, &destination.bootstrap(), &[topic], "");
-    let timeout = format!("[destination]\nrequest_timeout = \"{request_timeout}\"\n");
     // Where time goes after an outage is seen at this level only.
     let level = [(
         "RUST_LOG",
         "info,truemirror::mirror=debug,truemirror::kafka=debug",
     )];
-    Daemon::start_with(&text.replacen("[destination]\n", &timeout, 1), &level)
+    Daemon::start_with(
+        &text.set("destination.request_timeout", request_timeout),
+        &level,
+    )
 }
 
 async fn arrives(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
@@ -245,8 +248,7 @@ async fn throttling_is_waited_for_and_shown() {
         &[&topic],
         extra,
     );
-    let timeout = "[destination]\nrequest_timeout = \"10s\"\n";
-    let mut daemon = Daemon::start(&text.replacen("[destination]\n", timeout, 1));
+    let mut daemon = Daemon::start(&text.set("destination.request_timeout", "10s"));
     wait_mirroring(&mut daemon, &topic, 1).await;
     poll_until("throttled", async || {
         let labels = [("side", "source")];
@@ -384,10 +386,8 @@ mod long {
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
-        let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "").replace(
-            "metadata_refresh_interval = \"1s\"",
-            "metadata_refresh_interval = \"1h\"",
-        );
+        let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "")
+            .set("mirror.metadata_refresh_interval", "1h");
         let mut daemon = Daemon::start(&text);
         wait_mirrored(&mut daemon, &topic, 0).await;
         tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;

@@ -7,6 +7,7 @@ use truemirror_config::Config;
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::offline;
 use crate::support::producer::records;
+use crate::support::settings::fill_in;
 use crate::support::steps::produce;
 
 /// Runs `init --from` with this text as `mm2.properties`. Returns the configuration's path and all
@@ -92,9 +93,7 @@ async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
 
     // Earlier versions wrote files without this pattern.
     let text = std::fs::read_to_string(&file).unwrap();
-    let pattern = r"'eu\..*'";
-    assert!(text.contains(pattern), "{text}");
-    std::fs::write(&file, text.replace(pattern, "'other'")).unwrap();
+    std::fs::write(&file, fill_in(&text, r"'eu\..*'", "'other'")).unwrap();
     let (_, printed) = offline("check", &file, &[]).await;
     assert!(
         printed.contains(&format!("would copy them back: {old_copy}")),
@@ -142,9 +141,8 @@ async fn connectors_in_any_form_become_one_mirror_between_named_clusters() {
     assert_eq!(selected, [true, true, false]);
     assert!(mirror.groups.filter.matches("shipping") && !mirror.groups.filter.matches("other"));
 
-    let padded = orders
-        .replace("\"eu\"", "\" eu \"")
-        .replace("\"orders\"", "[\"invoices\"]");
+    let padded = fill_in(orders, "\"eu\"", "\" eu \"");
+    let padded = fill_in(&padded, "\"orders\"", "[\"invoices\"]");
     let text = written(&[&format!("[{groups}, {orders}, {padded}]")], &[]).await;
     assert_eq!(
         Config::parse("written", &text, None).unwrap().mirrors,

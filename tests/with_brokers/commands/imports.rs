@@ -14,6 +14,7 @@ mod long {
     use crate::support::poll_until;
     use crate::support::producer::records;
     use crate::support::security::{add_scram_user, secret_file, with_sasl};
+    use crate::support::settings::Settings;
     use crate::support::steps::produce;
 
     /// A copy of the file with the addresses of these clusters. `eu` also stands for `ap`.
@@ -152,7 +153,7 @@ mod long {
             // The state topics alone must prevent the loop.
             let text = std::fs::read_to_string(file)
                 .unwrap()
-                .replace("\nexclude =", "\n#");
+                .unset("mirror.topics.exclude");
             daemons.push(Daemon::start(&format!(
                 "listener.bind = '127.0.0.1:0'\nhttp.bind = '127.0.0.1:0'\n{text}"
             )));

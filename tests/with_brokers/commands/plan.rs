@@ -12,6 +12,7 @@ use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::text;
 use crate::support::producer::records;
 use crate::support::security::add_scram_user;
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end, grow, produce, stop_and_time};
 use crate::support::{HANG, poll_until};
@@ -298,13 +299,15 @@ async fn a_plan_that_cannot_be_made_says_why() {
     let to = destination.bootstrap();
     let topic = unique("plan-not");
     let dead = format!("127.0.0.1:{}", crate::support::process::free_port());
-    let limits = "[destination]\nconnect_timeout = \"10s\"\nrequest_timeout = \"10s\"\n";
     for (source, destination, what, words) in [
         (&from, &dead, "destination", "cannot reach the destination"),
         (&dead, &to, "source", "cannot reach the source"),
     ] {
         let text = config(source, destination, &[&topic], "");
-        let file = file_of(&text.replacen("[destination]\n", limits, 1));
+        let text = text
+            .set("destination.connect_timeout", "10s")
+            .set("destination.request_timeout", "10s");
+        let file = file_of(&text);
         let plan = plan(file.path()).await;
         assert_eq!(plan.code, Some(1), "{}", plan.table);
         let row = plan.rows().iter().find(|row| row["what"] == what).unwrap();

@@ -15,6 +15,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::status::{count, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, stop_and_time};
 
@@ -114,8 +115,7 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
         &[&topic],
         "[mirror.quotas]\nsync = true\n",
     );
-    let of_mirror = format!("[destination]\nclient_id = \"{}\"\n", ours.1);
-    let mut daemon = Daemon::start(&text.replacen("[destination]\n", &of_mirror, 1));
+    let mut daemon = Daemon::start(&text.set("destination.client_id", ours.1));
     arrives(source, destination, &[&topic]).await;
     let wanted = [("consumer_byte_rate", 2e9), ("producer_byte_rate", 1e9)];
     wait_quotas(destination, user, &wanted).await;
@@ -216,8 +216,7 @@ async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
         &[&topics],
         "",
     );
-    let named = format!("[destination]\nclient_id = {client:?}\n");
-    let mut daemon = Daemon::start(&text.replacen("[destination]\n", &named, 1));
+    let mut daemon = Daemon::start(&text.set("destination.client_id", &client));
     let all = TOPICS * PARTITIONS as usize;
     daemon
         .wait_until("all are MIRRORING", |status| {

@@ -6,6 +6,7 @@ use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{produce, start, wait_config, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,10 +44,7 @@ async fn a_retention_that_is_put_back_again_and_again_is_held_and_told_once() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let daily = text.replace(
-        "metadata_refresh_interval = \"1s\"",
-        "metadata_refresh_interval = \"1h\"",
-    );
+    let daily = text.set("mirror.metadata_refresh_interval", "1h");
     let mut daemon = Daemon::start(&daily);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     // A busy broker shows the old value for a while, so a change can count together with the next

@@ -21,6 +21,7 @@ use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{on_answer, position};
+use crate::support::settings::Settings;
 use crate::support::status::{wait_failed, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, wait_in};
 
@@ -282,8 +283,8 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let text = config(&from, &to, &[&new, &old], "");
-    let excluding = "config_exclude = [\"retention.ms\", \"max.*\", \"flush.*\"]\ninclude = ";
-    let mut daemon = Daemon::start(&text.replacen("include = ", excluding, 1));
+    let excluded = ["retention.ms", "max.*", "flush.*"];
+    let mut daemon = Daemon::start(&text.set_list("mirror.topics.config_exclude", &excluded));
     arrives(source, destination, &[&new, &old]).await;
     for topic in [&new, &old] {
         // While it is mirrored nothing of it may be deleted or refused.

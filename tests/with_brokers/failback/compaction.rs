@@ -8,6 +8,7 @@ use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::offline;
 use crate::support::poll_until;
 use crate::support::producer::TestRecord;
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{end, end_of, produce, restart, stop_and_time};
 
@@ -20,8 +21,8 @@ const CLEANS_AT_ONCE: [(&str, Option<&str>); 2] = [
 /// A mirror that fails at a difference, and copies none of [`CLEANS_AT_ONCE`].
 fn start(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> Daemon {
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
-    let table = "[mirror.topics]\nconfig_exclude = [\"segment.ms\", \"min.cleanable.dirty.ratio\"]";
-    Daemon::start(&text.replace("[mirror.topics]", table))
+    let excluded = ["segment.ms", "min.cleanable.dirty.ratio"];
+    Daemon::start(&text.set_list("mirror.topics.config_exclude", &excluded))
 }
 
 /// Writes the next version of the only key, and waits for its copy.

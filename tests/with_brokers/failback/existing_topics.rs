@@ -8,6 +8,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{check, done, planned};
 use crate::support::producer::records;
+use crate::support::settings::mirror_as;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, start, stop_with_control_record, trim};
 
@@ -40,9 +41,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let text = config(&from, &to, &[&topic], policy);
-    let mirror = text.split("[[mirror]]").nth(1).unwrap();
-    let another = mirror.replace("\"test\"", "\"zest\"");
-    let twice = format!("{text}\n[[mirror]]{another}");
+    let twice = format!("{text}{}", mirror_as(&text, "zest"));
     let mut daemon = Daemon::start(&twice);
     let has = |mirror: &Value| mirror["partitions"][0]["lag_records"] == 0;
     let refused = |mirror: &Value, words: &str| mirror["topic_errors"].to_string().contains(words);

@@ -8,6 +8,7 @@ use crate::support::operate::{done, offline, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in};
 
 async fn stop(daemon: &mut Daemon, mirror: &str, topic: &str) {
@@ -34,7 +35,7 @@ pub(crate) async fn start_pair(
     extra: &str,
 ) -> (Daemon, Daemon) {
     let file = config(&a.bootstrap(), &b.bootstrap(), topics, extra);
-    let file = file.replace("name = \"test\"", "name = \"test\"\npair = \"test-back\"");
+    let file = file.set("mirror.pair", "test-back");
     let forth = Daemon::start(&file);
 
     let (code, reversed) = offline("reverse", &forth.config_file(), &[]).await;
@@ -82,14 +83,16 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
 
     // The first site returns, and does not reach the second one.
     let nowhere = format!("127.0.0.1:{}", free_port());
-    reconfigure(&back, &b.bootstrap(), &nowhere);
+    reconfigure(&back, |file| file.set_servers("mirror.source", &nowhere));
     back.start_again();
     done(&mut back, &fail_over("test-back")).await;
     produce(a, &topic, 0, &records(3, 3)).await;
     let original = ids(a, &topic).await;
 
     end(&mut back).await;
-    reconfigure(&back, &nowhere, &b.bootstrap());
+    reconfigure(&back, |file| {
+        file.set_servers("mirror.source", &b.bootstrap())
+    });
     back.start_again();
     for daemon in [&mut forth, &mut back] {
         let status = wait_status(daemon, "at most 3 records are only there").await;

@@ -20,6 +20,7 @@ use crate::support::poll_until;
 use crate::support::producer::{Load, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::segments::batches;
+use crate::support::settings::Settings;
 use crate::support::status::{
     count, is_in, partitions, reason, scaled, wait_failed, wait_mirrored,
 };
@@ -335,11 +336,9 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     wait_restored(destination, &topic, day).await;
 
     end(&mut daemon).await;
-    reconfigure(
-        &daemon,
-        "[mirror.source]",
-        &format!("{RECREATE}[mirror.source]"),
-    );
+    reconfigure(&daemon, |file| {
+        file.set("mirror.policy.on_divergence", "recreate")
+    });
     daemon.start_again();
     for index in 0..2 {
         wait_mirrored(&mut daemon, &topic, index).await;
@@ -384,11 +383,9 @@ async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
     let before = topic_id(destination, &paused).await;
     let stood_at = end_of(destination, &paused).await;
     end(&mut daemon).await;
-    reconfigure(
-        &daemon,
-        "[mirror.source]",
-        &format!("{RECREATE}[mirror.source]"),
-    );
+    reconfigure(&daemon, |file| {
+        file.set("mirror.policy.on_divergence", "recreate")
+    });
     daemon.start_again();
     wait_mirrored(&mut daemon, &other, 0).await;
     wait_in(&mut daemon, &paused, 0, "FAILED").await;
@@ -482,7 +479,7 @@ fn later(topic: &str) -> String {
 fn start_back(b: &KafkaCluster, a: &KafkaCluster, topic: &str, extra: &str) -> Daemon {
     let later = later(topic);
     let text = config(&b.bootstrap(), &a.bootstrap(), &[topic, &later], extra);
-    Daemon::start(&text.replace(&format!(", \"{later}\""), ""))
+    Daemon::start(&text.set_list("mirror.topics.include", &[topic]))
 }
 
 /// Returns after the daemon that was stopped has looked at all topics of both clusters once more,

@@ -26,13 +26,14 @@ use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{
     self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule,
 };
-use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::daemon::{Daemon, config, state_topic, with_state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned, text};
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, stop_and_time, wait_in};
 
@@ -142,7 +143,7 @@ async fn a_topic_that_could_not_get_its_replicas_is_not_deleted() {
     }
     let before = topic_id(destination, &topic).await;
     let text = recreating(source, destination, &topic) + "rescue = false\n";
-    let text = text.replace("[mirror.topics]", "[mirror.topics]\nreplication_factor = 2");
+    let text = text.set("mirror.topics.replication_factor", 2);
     let mut daemon = Daemon::start(&text);
     wait_failed(
         &mut daemon,
@@ -226,7 +227,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
         "{shown}"
     );
     // A new deployment knows nothing of the pause.
-    let plan = planned(&configuration.replace(&state_topic(&[&topic]), &unique("state"))).await;
+    let plan = planned(&with_state_topic(&configuration, &unique("state"))).await;
     let row = plan.iter().find(|row| row["action"] == "recreate");
     let remark = row.unwrap_or_else(|| panic!("{plan:#?}"))["remark"].to_string();
     assert!(

@@ -20,6 +20,7 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, odd_records, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end, end_of, produce, stop_and_time, wait_in};
 
@@ -569,7 +570,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
         old.create_topic(&topic, 1, 1, &configs).await;
         produce(old, &topic, 0, &[TestRecord::new("key", "common")]).await;
         let file = config(&old.bootstrap(), &new.bootstrap(), &[&topic], "");
-        let file = file.replace("[mirror.topics]", "[mirror.topics]\nprefix = \"eu.\"");
+        let file = file.set("mirror.topics.prefix", "eu.");
         let mut daemon = Daemon::start(&file);
         let file = daemon.config_file();
         wait_in(&mut daemon, &copy, 0, "MIRRORING").await;

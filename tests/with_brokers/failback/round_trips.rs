@@ -10,7 +10,7 @@ use truemirror_domain::types::TopicPartition;
 
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::states::fixtures::{STATE_PARTITIONS, make_state_topic};
-use crate::support::daemon::{Daemon, config, state_topic, verified};
+use crate::support::daemon::{Daemon, config, state_topic, verified, with_state_topic};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{delete_when_restored, done, offline, operate, planned};
 use crate::support::poll_until;
@@ -289,7 +289,7 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         produce(a, &topic, 0, &records(1, 10)).await;
         // The logs are as that version left them. The state of this process goes to a topic that
         // nobody reads.
-        let aside = file(a, b, &topic, "").replace("__mirror_state_", "__mirror_state_aside_");
+        let aside = with_state_topic(&file(a, b, &topic, ""), &unique("__mirror_state_aside"));
         let mut aside = Daemon::start(&aside);
         wait_mirrored(&mut aside, &topic, 0).await;
         stop_with_control_record(&mut aside, (a, b), &topic).await;

@@ -13,6 +13,7 @@ use crate::support::fake_broker::{Asked, FakeBroker, answer_metadata, metadata};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::offline;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{arrives, produce};
 use crate::support::{HANG, poll_until};
 
@@ -39,7 +40,7 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let text = config(&from, &to, &[&topic, &canary], "");
-    let text = text.replace("\"test\"", &format!("{mirror:?}"));
+    let text = text.set("mirror.name", &*mirror);
     let daemon = Daemon::start(&text);
     arrives(source, destination, &[&topic]).await;
 
@@ -94,7 +95,7 @@ async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
     let text = config(&from, &to, &["none"], "");
-    let text = text.replace("[[mirror]]", "[[mirror]]\nread_only = \"acl\"");
+    let text = text.set("mirror.read_only", "acl");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, text).unwrap();
     let (code, printed) = offline("drill", file.path(), &[]).await;

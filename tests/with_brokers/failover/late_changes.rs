@@ -5,6 +5,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
 use crate::support::operate::{done, offline, operate, planned, text};
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{
     all_ends, arrives, grow, produce, reconfigure, start, wait_config, wait_in,
 };
@@ -31,7 +32,7 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let rarely =
-        config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
+        config(&from, &to, &[&old, &new], "").set("mirror.metadata_refresh_interval", "1h");
     let mut daemon = Daemon::start(&rarely);
     arrives(source, destination, &[&old]).await;
     wait_in(&mut daemon, &old, 0, "MIRRORING").await;
@@ -151,25 +152,24 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let stopping = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let keeping = stopping.replace("include =", "on_unselected = \"keep\"\ninclude =");
+    let keeping = stopping.set("mirror.topics.on_unselected", "keep");
     let mut daemon = Daemon::start(&keeping);
     arrives(source, destination, &[&topic]).await;
 
-    let right = format!("[{topic:?}]");
-    let wrong = "[\"minute-*\"]";
+    let mistype = |file: &str| file.set_list("mirror.topics.include", &["minute-*"]);
     for (file, action) in [(&stopping, "stop"), (&keeping, "leave")] {
-        let rows = planned(&file.replace(&right, wrong)).await;
+        let rows = planned(&mistype(file)).await;
         let row = rows.iter().find(|row| row["name"] == *topic);
         assert_eq!(row.unwrap()["action"], action, "{rows:#?}");
     }
-    reconfigure(&daemon, &right, wrong);
+    reconfigure(&daemon, mistype);
     daemon
         .wait_logged(&["WARN", "truemirror stop", &topic])
         .await;
     let described = done(&mut daemon, &["describe", "--mirror", "test"]).await;
     assert!(described.contains("does not select"), "{described}");
     produce(source, &topic, 0, &records(2, 5)).await;
-    reconfigure(&daemon, wrong, &right);
+    reconfigure(&daemon, |_| keeping);
     arrives(source, destination, &[&topic]).await;
 }
 

@@ -8,6 +8,7 @@ use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
+use crate::support::settings::Settings;
 use crate::support::status::reason;
 use crate::support::steps::{arrives, end, produce, start, stop_and_time, wait_in};
 
@@ -61,10 +62,7 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 1)).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let often = "metadata_refresh_interval = \"1s\"";
-    let seldom = "metadata_refresh_interval = \"1h\"";
-    assert!(text.contains(often), "{text}");
-    let mut daemon = Daemon::start(&text.replace(often, seldom));
+    let mut daemon = Daemon::start(&text.set("mirror.metadata_refresh_interval", "1h"));
     arrives(source, destination, &[&topic]).await;
     for (mode, is_reachable) in [(Mode::Refuse, false), (Mode::Pass, true)] {
         source.proxy().set_mode_of_all(mode);

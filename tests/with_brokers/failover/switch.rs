@@ -7,6 +7,7 @@ use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, refused, text};
 use crate::support::producer::{Load, every_partition, records};
+use crate::support::settings::Settings;
 use crate::support::steps::{arrives, end_of, grow, produce, restart, start, wait_in};
 use crate::support::transactions::EmptyTransaction;
 use crate::support::{HANG, poll_until};
@@ -22,7 +23,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let rarely =
-        config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
+        config(&from, &to, &[&old, &new], "").set("mirror.metadata_refresh_interval", "1h");
     let mut daemon = Daemon::start(&rarely);
     wait_in(&mut daemon, &old, 0, "MIRRORING").await;
 

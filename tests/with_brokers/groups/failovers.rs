@@ -23,7 +23,7 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
         &groups,
     ));
     wait_offset(destination, &topic, &topic, 5).await;
-    restart_without_source(&mut daemon, source).await;
+    restart_without_source(&mut daemon).await;
     // The start of the copy has followed the source, and the next commit has not.
     trim(destination, &topic, 10).await;
 

@@ -23,6 +23,7 @@ use crate::support::operate::{check, done, planned};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::on_answer;
+use crate::support::settings::Settings;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{
     all_ends, arrives, end_of, produce, reconfigure, restart, stop_and_time, wait_in,
@@ -265,7 +266,7 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
     })
     .await;
     // From here on it is the destination's.
-    reconfigure(&daemon, "interval = \"1h\"", "interval = \"200ms\"");
+    reconfigure(&daemon, |file| file.set("mirror.groups.interval", "200ms"));
     restart(&mut daemon).await;
     commit(destination, &group, &[(&one, 0, 10)], "").await;
     commit(source, &group, &[(&one, 0, 70), (&two, 0, 70)], "").await;

@@ -10,6 +10,7 @@ use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, wait_in};
 
@@ -20,7 +21,7 @@ const OFFSET_COMMIT: i16 = 8;
 fn one_direction(source: &str, destination: &str, topic: &str, keys: &str) -> String {
     let groups = format!("[mirror.groups]\ninterval = '200ms'\ninclude = ['{topic}-g-.*']\n");
     let file = config(source, destination, &[&format!(".*{topic}")], &groups);
-    file.replace("[mirror.topics]", &format!("[mirror.topics]\n{keys}"))
+    file.set_lines("mirror.topics", keys)
 }
 
 /// Two active clusters with the same topic, and a mirror in each direction.

@@ -146,7 +146,7 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
     let name = "truemirror_group_commit_age_seconds";
     assert!(billing.daemon.metric(name, &[("mirror", "test")]).await > 2.0);
 
-    restart_without_source(&mut billing.daemon, billing.source).await;
+    restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
     assert!(said.contains("the source does not answer"), "{said}");
     assert!(!said.contains("can skip work"), "{said}");
@@ -171,7 +171,7 @@ async fn a_topic_that_is_behind_for_too_long_is_named_until_it_has_caught_up() {
     let _other = billing.write_held_invoices().await;
     billing.commit(30).await;
     billing.await_commit(30).await;
-    restart_without_source(&mut billing.daemon, billing.source).await;
+    restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
     let warning = format!("results are missing from topic {invoices}");
     assert!(said.contains(&warning), "{said}");

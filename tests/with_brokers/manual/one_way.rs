@@ -9,6 +9,7 @@ use crate::support::pairs::{Turn, proxied_pair};
 use crate::support::process::free_port;
 use crate::support::producer::records;
 use crate::support::segments::batches;
+use crate::support::settings::{Settings, fill_in};
 use crate::support::steps::{arrives, produce, wait_config};
 
 const PAGE: &str = "docs/runbook/way-back.md";
@@ -39,7 +40,8 @@ impl FirstDirection {
             &[&topic],
             "",
         )
-        .replace("\"test\"", &format!("\"eu-to-us\"\n{keys}"));
+        .set("mirror.name", "eu-to-us")
+        .set_lines("mirror", keys);
         std::fs::write(terminal.path(CONFIG), with_free_listener(file)).unwrap();
 
         let process = terminal.start("truemirror run", "us.log");
@@ -127,11 +129,19 @@ mod long {
         let reference = include_str!("../../../docs/reference/divergence.md");
         let (_, example) = reference.split_once("```toml\n").unwrap();
         let (takeover, _) = example.split_once("[mirror.policy]").unwrap();
-        let takeover = takeover
-            .replace("controller.eu.example.org:9093", &turn.source.controller())
-            .replace("10.0.0.5:9095", &format!("127.0.0.1:{}", free_port()));
+        let takeover = fill_in(
+            takeover,
+            "controller.eu.example.org:9093",
+            &turn.source.controller(),
+        );
+        let takeover = fill_in(
+            &takeover,
+            "10.0.0.5:9095",
+            &format!("127.0.0.1:{}", free_port()),
+        );
 
-        let truncating = |file: String| file.replace("\"recreate\"", "\"truncate\"") + &takeover;
+        let truncating =
+            |file: String| file.set("mirror.policy.on_divergence", "truncate") + &takeover;
         let plan = Box::pin(fail_over_and_go_back(&turn, truncating)).await;
         assert!(plan.contains("removes 5 records from offset 100"), "{plan}");
     }

@@ -1,7 +1,6 @@
 //! The clusters eu and us of the manual, with logins and ACLs, and the faults that hit them.
 //! truemirror has no right until a page grants it.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 
 use super::terminal::{CONFIG, Running, Terminal};
@@ -11,6 +10,7 @@ use crate::support::process::free_port;
 use crate::support::producer::records;
 use crate::support::proxy::Mode;
 use crate::support::security::{PASSWORD, add_scram_user, with_sasl};
+use crate::support::settings::Settings;
 use crate::support::steps::produce;
 
 pub(super) const ORDERS: &str = "orders";
@@ -53,7 +53,6 @@ impl SecuredPair {
 
     /// Replaces the ports in the file of `init`, which another program of this host may have.
     pub(super) fn use_free_ports(&mut self) {
-        let mut keys = BTreeMap::<_, String>::new();
         for (site, table, port) in [
             ("us", "listener", 9494),
             ("us", "http", 9495),
@@ -62,19 +61,10 @@ impl SecuredPair {
         ] {
             let address = format!("127.0.0.1:{}", free_port());
             self.terminal.alias(&format!("127.0.0.1:{port}"), &address);
-            let heading = format!("[site.{site}]");
-            *keys.entry(heading).or_default() += &format!("{table}.bind = {address:?}\n");
+            let setting = format!("site.{site}.{table}.bind");
+            self.terminal
+                .edit(CONFIG, |file| file.set(&setting, address));
         }
-
-        self.terminal.edit(CONFIG, |text| {
-            let mut changed = String::new();
-            for line in text.lines().filter(|line| !line.contains(".bind =")) {
-                changed.extend([line, "\n"]);
-                changed.extend(keys.remove(line));
-            }
-            assert!(keys.is_empty(), "{text}");
-            changed
-        });
     }
 }
 

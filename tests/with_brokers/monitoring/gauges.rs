@@ -7,6 +7,7 @@ use crate::support::daemon::{Daemon, beside, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::settings::Settings;
 use crate::support::status::{partition, wait_mirrored};
 
 /// A sidecar beside a broker, with lines of its own in its mirror's retry table.
@@ -19,7 +20,7 @@ fn sidecar(
 ) -> Daemon {
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
     let text = beside(&text, broker_id);
-    Daemon::start(&text.replace("[mirror.retry]\n", &format!("[mirror.retry]\n{retry}\n")))
+    Daemon::start(&text.set_lines("mirror.retry", retry))
 }
 
 /// A metric without its prefix, its labels, and its value.

@@ -6,6 +6,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, operate};
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{produce, wait_in};
 
 /// The command and the result of each line that `grep command=` finds.
@@ -36,7 +37,7 @@ async fn the_log_has_each_command_role_and_repair_but_no_record() {
         &[&topic],
         SETTINGS,
     );
-    let mut daemon = Daemon::start(&file.replace("[destination]", "[destination]\nname = \"us\""));
+    let mut daemon = Daemon::start(&file.set("destination.name", "us"));
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     daemon.wait_logged(&["us is the standby"]).await;
 

@@ -14,10 +14,11 @@ use crate::support::pairs::{proxied_pair, three_destinations};
 use crate::support::poll_until;
 use crate::support::process::{cpu_time, open_files, resident_bytes};
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
+use crate::support::settings::Settings;
 use crate::support::status::{
     Progress, count, is_in, partition, partitions, scaled, wait_failed, wait_mirrored,
 };
-use crate::support::steps::{all_flow, arrives, produce, start};
+use crate::support::steps::{all_flow, arrives, produce, reconfigure, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_partition_counts_for_itself() {
@@ -69,9 +70,9 @@ async fn what_is_no_longer_mirrored_has_no_series() {
     assert_eq!(ends_of(destination, &removed).await, (0, 10));
     // Out of the configuration: nothing of it is left.
     daemon.terminate().await;
-    let file = daemon.config_file();
-    let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, text.replace(&format!(", {removed:?}"), "")).unwrap();
+    reconfigure(&daemon, |file| {
+        file.set_list("mirror.topics.include", &[&kept])
+    });
     daemon.start_again();
     wait_mirrored(&mut daemon, &kept, 0).await;
     let text = daemon.metrics().await.unwrap();
@@ -179,7 +180,7 @@ async fn with_nothing_to_copy_there_are_few_requests_and_little_work() {
         "",
     );
     // The default would be 30 s; the deletion is to be found sooner.
-    let text = text.replace("interval = \"1s\"", "interval = \"5s\"");
+    let text = text.set("mirror.metadata_refresh_interval", "5s");
     let mut daemon = Daemon::start(&text);
     for index in 0..2 {
         wait_mirrored(&mut daemon, &idle, index).await;

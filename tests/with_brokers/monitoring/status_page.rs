@@ -10,6 +10,7 @@ use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::TestRecord;
 use crate::support::proxy::Mode;
+use crate::support::settings::Settings;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{produce, reconfigure, restart, start};
 
@@ -81,8 +82,7 @@ async fn the_active_site_shows_the_partitions_the_commits_and_the_page_of_the_st
 
     // A process names its page by the configuration, so port 0 will not do.
     let address = format!("127.0.0.1:{}", free_port());
-    let table = |bind: &str| format!("[http]\nbind = {bind:?}");
-    reconfigure(&standby, &table("127.0.0.1:0"), &table(&address));
+    reconfigure(&standby, |file| file.set("http.bind", &address));
     restart(&mut standby).await;
     wait_mirrored(&mut standby, &topic, 0).await;
     wait_standing_by(&mut active).await;
@@ -130,7 +130,7 @@ mod long {
             "",
         );
         let mut daemon = Daemon::start_with(
-            &text.replace("interval = \"1s\"", "interval = \"30s\""),
+            &text.set("mirror.metadata_refresh_interval", "30s"),
             crate::support::daemon::ALL_LINES,
         );
         // Each look at the status would delay a debug build.

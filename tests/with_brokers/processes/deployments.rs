@@ -4,10 +4,11 @@
 use truemirror_domain::state_topic::route::of_mirror;
 
 use crate::states::fixtures::make_state_topic;
-use crate::support::daemon::{Daemon, config, member, state_topic};
+use crate::support::daemon::{Daemon, config, member, state_topic, with_state_topic};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::done;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::steps::{arrives, produce, start, wait_in, wait_mirroring};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,9 +21,8 @@ async fn two_deployments_with_different_mirrors_work_in_one_group() {
     let mut daemons = Vec::new();
     for (mirror, topic) in [("red", &red), ("blue", &blue)] {
         source.create_topic(topic, 2, 1, &[]).await;
-        let text = config(&from, &to, &[topic], "")
-            .replace(&state_topic(&[topic]), &state_topic(&[&red]))
-            .replace("\"test\"", &format!("{mirror:?}"));
+        let text = config(&from, &to, &[topic], "").set("mirror.name", mirror);
+        let text = with_state_topic(&text, &state_topic(&[&red]));
         let mut daemon = Daemon::start(&member(&text, mirror, ""));
         wait_mirroring(&mut [&mut daemon], 2).await;
         daemons.push(daemon);

@@ -7,6 +7,7 @@ use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::process::signal;
+use crate::support::settings::Settings;
 use crate::support::status::partition;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -15,7 +16,7 @@ async fn an_idle_partition_learns_its_lag_again() {
     let topic = unique("lost-session");
     source.create_topic(&topic, 1, 1, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let mut daemon = Daemon::start(&text.replace("[group]", "[group]\nsession_timeout = \"6s\""));
+    let mut daemon = Daemon::start(&text.set("group.session_timeout", "6s"));
     let has_no_lag = |status: &Value| {
         partition(status, &topic, 0)
             .is_some_and(|one| one["state"] == "MIRRORING" && one["lag_records"] == 0)

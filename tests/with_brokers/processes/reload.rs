@@ -11,6 +11,7 @@ use crate::support::operate::{described, done};
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::records;
+use crate::support::settings::{Settings, fill_in};
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, start};
 
 fn second_mirror(source: &KafkaCluster, topic: &str) -> String {
@@ -135,10 +136,9 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
 
     write(
         &daemon,
-        &good.replace(
-            "[mirror.retry]",
-            "[mirror.retry]\nmax_attempts = -1\nmx = 1",
-        ),
+        &good
+            .set("mirror.retry.max_attempts", -1)
+            .set("mirror.retry.mx", 1),
     );
     hang_up(&daemon);
     daemon
@@ -157,7 +157,11 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     arrives(source, destination, &[&topic]).await;
 
     // A mirror of the destination to itself under another name ends alone.
-    let itself = second_mirror(destination, &topic).replace("127.0.0.1", "localhost");
+    let itself = fill_in(
+        &second_mirror(destination, &topic),
+        "127.0.0.1",
+        "localhost",
+    );
     write(&daemon, &(good.clone() + &itself));
     hang_up(&daemon);
     daemon
@@ -223,11 +227,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
             .await;
     }
     arrives(source, destination, &topics).await;
-    let excluding = text.replacen(
-        "include = ",
-        &format!("exclude = [{left:?}]\ninclude = "),
-        1,
-    );
+    let excluding = text.set_list("mirror.topics.exclude", &[&left]);
     for (daemon, name) in sidecars.iter().zip(["one", "other"]) {
         write(daemon, &member(&excluding, name, ""));
         hang_up(daemon);
@@ -279,11 +279,9 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
     let mut daemon = start(source, destination, &[&kept, &left]);
     arrives(source, destination, &[&kept, &left]).await;
     end(&mut daemon).await;
-    reconfigure(
-        &daemon,
-        "include = ",
-        &format!("exclude = [{left:?}]\ninclude = "),
-    );
+    reconfigure(&daemon, |file| {
+        file.set_list("mirror.topics.exclude", &[&left])
+    });
     daemon.start_again();
     daemon
         .wait_logged(&["INFO", "stay as they are", &left])

@@ -15,6 +15,7 @@ use crate::support::operate::{described, done};
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Load, every_partition, records};
+use crate::support::settings::Settings;
 use crate::support::status::{count, hold_to, partitions, scaled, wait_mirrored};
 use crate::support::steps::{all_ends, all_flow, arrives, end, produce};
 
@@ -287,7 +288,7 @@ async fn a_process_starts_although_another_group_has_its_member_id_and_its_old_p
     ours.kill();
     let from = source.bootstrap();
     let to = destination.bootstrap();
-    let text = config(&from, &to, &[&other_topic], "").replacen("127.0.0.1:0", &old_address, 1);
+    let text = config(&from, &to, &[&other_topic], "").set("listener.bind", &old_address);
     let mut theirs = Daemon::start(&member(&text, "host", SHORT_SESSION));
     theirs.addr_of("listener ready").await;
     ours.start_again();

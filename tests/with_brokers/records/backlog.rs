@@ -11,6 +11,7 @@ use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
+use crate::support::settings::Settings;
 use crate::support::status::reason;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure};
 
@@ -75,7 +76,7 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
         produce(source, &current, 0, &records(1, 5)).await;
         arrives(source, destination, &[&current]).await;
         assert!(end_of(destination, &behind).await < 500);
-        reconfigure(&daemon, &limit, "");
+        reconfigure(&daemon, |file| file.unset(&key));
         arrives(source, destination, &[&behind]).await;
     }
 }
@@ -97,7 +98,9 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     daemon
         .wait_logged(&["other producers write to the destination broker"])
         .await;
-    reconfigure(&daemon, limit, "");
+    reconfigure(&daemon, |file| {
+        file.unset("mirror.append.max_bytes_per_second")
+    });
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();
     // Without an authorizer, the broker shows the right on all topics.

@@ -25,6 +25,7 @@ use crate::support::raw::{
     FETCH, PRODUCE, at_offset, fixture, on_records_with, position, produce_raw,
 };
 use crate::support::segments::{assert_copied_batches, batches};
+use crate::support::settings::Settings;
 use crate::support::status::{is_in, partition, scaled, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, produce, restart};
 
@@ -656,7 +657,7 @@ async fn a_record_without_key_fails_its_partition_while_the_destination_compacts
         &[&keyless, &good],
         "",
     );
-    let text = text.replace("refresh_interval = \"1s\"", "refresh_interval = \"1h\"");
+    let text = text.set("mirror.metadata_refresh_interval", "1h");
     let mut daemon = Daemon::start(&text);
     produce(source, &keyless, 0, &texts("keyed", 3)).await;
     arrives(source, destination, &[&keyless]).await;

@@ -7,6 +7,7 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{done, offline, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::produce;
 
@@ -24,10 +25,9 @@ async fn mirror(
         &[&pattern],
         "",
     );
-    let keys = format!("[mirror.topics]\nprefix = '{prefix}'");
-    let file = file.replace("[mirror.topics]", &keys);
+    let file = file.set("mirror.topics.prefix", prefix);
     // The topics of a drill have the name of its mirror.
-    let mut daemon = Daemon::start(&file.replace("\"test\"", &format!("\"{}\"", unique("both"))));
+    let mut daemon = Daemon::start(&file.set("mirror.name", unique("both")));
 
     let copy = format!("{prefix}{topic}");
     wait_mirrored(&mut daemon, &copy, 0).await;

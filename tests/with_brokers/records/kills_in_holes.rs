@@ -18,6 +18,7 @@ use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::pairs::three_destinations;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::settings::Settings;
 use crate::support::status::{scaled, seed};
 use crate::support::steps::{end_of, produce, start};
 
@@ -120,10 +121,8 @@ mod long {
         let mut loads = JoinSet::new();
         for (topic, acks) in topics.iter().zip(["1", "\"all\""]) {
             source.create_topic(topic, 1, 1, &[]).await;
-            let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "").replace(
-                "[mirror.source]",
-                &format!("append.acks = {acks}\n[mirror.source]"),
-            );
+            let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "")
+                .set_lines("mirror.append", &format!("acks = {acks}"));
             daemons.push(Daemon::start(&text));
             let producer = transactional(source).await;
             loads.spawn(transactions(producer, topic.clone(), Arc::clone(&stop)));

@@ -8,6 +8,7 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, offline, operate, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
+use crate::support::settings::Settings;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{end, grow, produce, reconfigure, trim};
 
@@ -24,7 +25,7 @@ fn start_with(
         &[topic],
         tables,
     );
-    Daemon::start(&file.replace("[mirror.topics]", &format!("[mirror.topics]\n{key}")))
+    Daemon::start(&file.set_lines("mirror.topics", key))
 }
 
 async fn lines(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
@@ -54,11 +55,11 @@ async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
         let (_, script) = check(&daemon.config_file(), &["--grants", "--side", side]).await;
         assert!(script.contains(&format!("--topic {name}")), "{script}");
     }
-    reconfigure(&daemon, "'eu.'", "'ap.'");
+    reconfigure(&daemon, |file| file.set("mirror.topics.prefix", "ap."));
     daemon
         .wait_logged(&["mirror halted", &copy, "another prefix"])
         .await;
-    reconfigure(&daemon, "'ap.'", "'eu.'");
+    reconfigure(&daemon, |file| file.set("mirror.topics.prefix", "eu."));
     produce(source, &topic, 0, &records(2, 5)).await;
     poll_until("the copy goes on", async || {
         (lines(source, &topic).await == lines(destination, &copy).await)
@@ -149,7 +150,7 @@ async fn a_new_copy_begins_at_the_beginning_until_the_file_has_another_start() {
     // No record has this time, so the copy begins at the present end.
     end(&mut daemon).await;
     let file = std::fs::read_to_string(daemon.config_file()).unwrap();
-    let mut daemon = Daemon::start(&file.replace("'latest'", "'2200-01-01T00:00:00Z'"));
+    let mut daemon = Daemon::start(&file.set("mirror.topics.start", "2200-01-01T00:00:00Z"));
     wait_mirrored(&mut daemon, &topic, 0).await;
     destination.delete_topic(&topic).await;
     wait_failed(&mut daemon, &topic, 0, &["deleted"]).await;

@@ -21,6 +21,7 @@ use crate::support::operate::done;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::segments::batches;
+use crate::support::settings::Settings;
 use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{
     arrives, end_of, grow, produce, reconfigure, restart, start, trim, trim_partition, wait_in,
@@ -472,11 +473,7 @@ async fn a_gap_stops_the_partition_where_the_policy_says_so() {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
     crate::support::steps::end(&mut daemon).await;
-    reconfigure(
-        &daemon,
-        "[mirror.source]",
-        "policy.on_gap = \"fail\"\n[mirror.source]",
-    );
+    reconfigure(&daemon, |file| file.set("mirror.policy.on_gap", "fail"));
     produce(source, &topic, 0, &records(2, 150)).await;
     trim(source, &topic, 100).await;
     daemon.start_again();
@@ -495,9 +492,7 @@ async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() 
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     crate::support::steps::end(&mut daemon).await;
-    let lenient = "[mirror.source]";
-    let strict = "policy.on_gap = \"fail\"\n[mirror.source]";
-    reconfigure(&daemon, lenient, strict);
+    reconfigure(&daemon, |file| file.set("mirror.policy.on_gap", "fail"));
     grow(source, &topic, 2).await;
     produce(source, &topic, 1, &records(2, 50)).await;
     trim_partition(source, &topic, 1, 20).await;
@@ -510,7 +505,7 @@ async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() 
     daemon.wait_until("the lag has grown", lags).await;
 
     crate::support::steps::end(&mut daemon).await;
-    reconfigure(&daemon, strict, lenient);
+    reconfigure(&daemon, |file| file.unset("mirror.policy.on_gap"));
     daemon.start_again();
     wait_failed(&mut daemon, &topic, 1, &["on_gap"]).await;
     done(
@@ -544,7 +539,7 @@ async fn a_prefix_above_its_limit_is_not_begun_with() {
     produce(source, &topic, 0, &records(1, 50)).await;
     trim(source, &topic, 40).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "")
-        .replace("[mirror.source]", "fill.prefix_limit = 39\n[mirror.source]");
+        .set("mirror.fill.prefix_limit", 39);
     let mut daemon = Daemon::start(&text);
     wait_failed(
         &mut daemon,
@@ -817,10 +812,8 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     let other = unique("deletions-fail");
     source.create_topic(&other, 1, 1, &configs).await;
     produce(source, &other, 0, &[old("a")]).await;
-    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&other], "").replace(
-        "[mirror.source]",
-        "policy.on_gap = \"fail\"\n[mirror.source]",
-    );
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&other], "")
+        .set("mirror.policy.on_gap", "fail");
     let mut daemon = Daemon::start(&text);
     wait_mirrored(&mut daemon, &other, 0).await;
     crate::support::steps::end(&mut daemon).await;

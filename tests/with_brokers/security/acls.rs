@@ -16,6 +16,7 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::records;
 use crate::support::security::with_sasl;
+use crate::support::settings::Settings;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_in};
 
@@ -216,9 +217,8 @@ async fn mirrored(
     let extra = format!("[mirror.acls]\ninclude = [{include}]\n");
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
-    let text = config(&from, &to, &[&topic], &extra).replace("\"1s\"", "\"200ms\"");
-    // The retries' longest pause is not meant.
-    let text = text.replace("max = \"200ms\"", "max = \"1s\"");
+    let text =
+        config(&from, &to, &[&topic], &extra).set("mirror.metadata_refresh_interval", "200ms");
     let mut daemon = Daemon::start_with(&text, environment);
     arrives(source, destination, &[&topic]).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
@@ -255,7 +255,7 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
         &source.direct_bootstrap(),
         &destination.direct_bootstrap(),
         &[&first],
-        &format!("{of_first}\n# more"),
+        of_first,
     );
     let mut daemon = Daemon::start(&file);
     wait_rules(
@@ -264,11 +264,11 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
     )
     .await;
     let second_mirror = another_mirror("second", &source.direct_bootstrap(), &[&second]);
-    reconfigure(
-        &daemon,
-        "# more",
-        &format!("{second_mirror}[mirror.acls]\ninclude = ['TOPIC;revoked|shared|only-second']"),
-    );
+    reconfigure(&daemon, |file| {
+        format!(
+            "{file}{second_mirror}[mirror.acls]\ninclude = ['TOPIC;revoked|shared|only-second']"
+        )
+    });
     wait_rules(
         destination,
         &[
@@ -280,7 +280,9 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
     )
     .await;
 
-    reconfigure(&daemon, ", 'TOPIC;shared|only-first'", "");
+    reconfigure(&daemon, |file| {
+        file.set_list("mirror.acls.include", &["TOPIC;revoked"])
+    });
     wait_rules(
         destination,
         &[shared.clone(), revoked.clone(), only_second.clone()],
@@ -336,10 +338,12 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
     let copied = daemon.metric_sum("truemirror_acls_copied_total", &[]);
     assert!(copied.await >= 5.0);
     // The configuration is read again: what is not meant any more goes.
-    reconfigure(&daemon, include, "\"TOPIC;t\"");
+    reconfigure(&daemon, |file| {
+        file.set_list("mirror.acls.include", &["TOPIC;t"])
+    });
     let text = std::fs::read_to_string(daemon.config_file()).unwrap();
     // Where none is named any more, they are left alone.
-    let none = text.replace("\"TOPIC;t\"", "");
+    let none = text.set_list("mirror.acls.include", &[]);
     for (text, count) in [(text, more.len()), (none, 0)] {
         let mut removed = planned(&text).await;
         removed.retain(|row| row["what"] == "acl" && row["action"] == "remove");

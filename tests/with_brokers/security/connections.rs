@@ -28,6 +28,7 @@ use crate::support::security::{
     with_mutual_tls, with_sasl, with_tls,
 };
 use crate::support::segments::assert_copied_batches;
+use crate::support::settings::{Settings, fill_in};
 use crate::support::status::{count, partitions, scaled};
 use crate::support::steps::{wait_mirroring, wait_shared};
 use crate::support::{HANG, poll_until, started_once};
@@ -264,11 +265,8 @@ mod long {
             let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&authority));
             // A heartbeat that is late by a quarter of the session costs its connection, and it is
             // not the machine that is tested.
-            let patient = secured(&source, &destination, &[&topic], &keys).replacen(
-                "[group]\n",
-                "[group]\nsession_timeout = \"60s\"\n",
-                1,
-            );
+            let patient = secured(&source, &destination, &[&topic], &keys)
+                .set("group.session_timeout", "60s");
             let mut daemon = Daemon::start(&patient);
             daemon
                 .wait_until("all are MIRRORING", |status| {
@@ -545,7 +543,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
         Wrong {
             what: "a secret that is not there",
             source: sasl.bootstrap(),
-            keys: login("SCRAM-SHA-512", PASSWORD).replace("secret-", "nothing-"),
+            keys: fill_in(&login("SCRAM-SHA-512", PASSWORD), "secret-", "nothing-"),
             said: &["nothing-", "cannot be read"],
         },
     ];
@@ -572,8 +570,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
         let extra = format!("[mirror.source.security]\n{keys}");
         let text = config(&source, &plain.direct_bootstrap(), &["t"], &extra);
         // check names the cause without waiting for a request to time out.
-        let patient = "[destination]\nrequest_timeout = \"10m\"\n";
-        let (code, printed) = check(&text.replacen("[destination]\n", patient, 1)).await;
+        let (code, printed) = check(&text.set("destination.request_timeout", "10m")).await;
         assert_eq!(code, Some(1), "{what}: {printed}");
         for word in said {
             assert!(
@@ -653,15 +650,13 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     let to = destination.bootstrap();
     let member = |member: &str| {
         let listener = format!(
-            "[listener]\nbind = \"127.0.0.1:0\"\n[listener.tls]\ncert_file = {:?}\nkey_file = {:?}\n\
+            "[listener.tls]\ncert_file = {:?}\nkey_file = {:?}\n\
              [listener.sasl]\nusers_file = {users:?}\n[peers.security]\n{}",
             server.cert_file,
             server.key_file,
             client("sidecar")
         );
-        config(&from, &to, &[&topic], "")
-            .replace("[listener]\nbind = \"127.0.0.1:0\"\n", &listener)
-            .replace("[group]\n", &format!("[group]\nmember_id = \"{member}\"\n"))
+        config(&from, &to, &[&topic], &listener).set("group.member_id", member)
     };
     // Whatever is said at any level has no secret in it.
     let trace = [("RUST_LOG", "trace")];
@@ -712,7 +707,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     let guess = secret_file(authority.directory(), "guess");
     std::fs::write(
         &wrong,
-        client("alice").replace(secret.to_str().unwrap(), guess.to_str().unwrap()),
+        client("alice").set("password_file", guess.to_str().unwrap()),
     )
     .unwrap();
     let (code, words) = command(&mut one, &["list"], &wrong).await;
@@ -762,15 +757,10 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let ours = config(&from, &to, &[&topic], &extra)
-        .replace(
-            "[listener]\nbind = \"127.0.0.1:0\"\n",
-            &format!(
-                "[listener]\nbind = \"127.0.0.1:0\"\ninsecure = true\n[listener.sasl]\nusers_file = {users:?}\n\
-                 [peers.security]\n{}",
-                peer("sidecar", &secret)
-            ),
-        )
-        .replace("[http]\n", &format!("[http]\ntoken_file = {secret:?}\n"))
+        .set("listener.insecure", true)
+        .set("listener.sasl.users_file", users.to_str().unwrap())
+        .set_lines("peers.security", &peer("sidecar", &secret))
+        .set("http.token_file", secret.to_str().unwrap())
         + &format!("\n[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\n{login}");
     let environment = [("RUST_LOG", "trace"), ("KEY_PASSWORD", PASSWORD)];
     let mut daemon = Daemon::start_with(&ours, &environment);
@@ -818,19 +808,15 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
     let (code, words) = command(&mut daemon, &["list"], &wrong).await;
     assert_eq!(code, Some(1), "{words}");
     said.push(words);
-    for (from, to) in [
-        (
-            "key_password_env = \"KEY_PASSWORD\"",
-            "key_password_file = \"/nonexistent\"",
-        ),
-        ("key_password_env = \"KEY_PASSWORD\"", ""),
-        ("password_file", "password_fil"),
-        ("username = \"mirror\"", "username = \"nobody\""),
+    let without_key_password = ours.unset("mirror.source.security.key_password_env");
+    for broken in [
+        without_key_password.set("mirror.source.security.key_password_file", "/nonexistent"),
+        without_key_password,
+        fill_in(&ours, "password_file", "password_fil"),
+        ours.set("destination.security.username", "nobody"),
     ] {
-        let broken = ours.replace(from, to);
-        assert_ne!(broken, ours);
         let (code, words) = check(&broken).await;
-        assert!(matches!(code, Some(1 | 78)), "{from}: {code:?}: {words}");
+        assert!(matches!(code, Some(1 | 78)), "{code:?}: {words}\n{broken}");
         said.push(words);
     }
     daemon.terminate().await;

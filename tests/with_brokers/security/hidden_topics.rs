@@ -11,6 +11,7 @@ use crate::support::kafka::unique;
 use crate::support::operate::{check, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 
 fn for_mirror(resource: (i8, &str, i8), permission: i8) -> Rule {
@@ -66,7 +67,7 @@ async fn a_hidden_name_is_an_obstacle_and_a_pattern_with_hidden_names_is_not_che
         &[&seen, &named, &format!("{stem}-.*")],
         &login,
     );
-    let file = file.replace("[mirror.topics]", "[mirror.topics]\nprefix = 'eu.'");
+    let file = file.set("mirror.topics.prefix", "eu.");
     let mut daemon = Daemon::start(&file);
     wait_mirrored(&mut daemon, &format!("eu.{seen}"), 0).await;
 

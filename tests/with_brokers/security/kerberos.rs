@@ -96,6 +96,7 @@ mod long {
     use crate::support::namespace::shell;
     use crate::support::operate::{check, text};
     use crate::support::producer::records;
+    use crate::support::settings::Settings;
     use crate::support::steps::{arrives, produce};
     use crate::support::{HANG, poll_until, process};
 
@@ -399,14 +400,25 @@ mod long {
             &tables,
         );
         // Only the daemon gets the krb5.conf of this realm.
-        let alone = file.replace("properties_file", "# ");
-        for (from, to, wanted) in [
-            ("", "", "1 of 1 reachable"),
-            ("/mirror\"", "/old\"", "another key than the keytab"),
-            ("/host'", "/host@OTHER'", "no key of this name and realm"),
-            ("'kafka'", "'other'", "does not know other/127.0.0.1@TEST"),
+        let alone = file.unset("mirror.source.security.properties_file");
+        let with =
+            |key: &str, value: &str| alone.set(&format!("destination.security.{key}"), value);
+        for (checked, wanted) in [
+            (alone.clone(), "1 of 1 reachable"),
+            (
+                with("kerberos_keytab_file", &path("old")),
+                "another key than the keytab",
+            ),
+            (
+                with("kerberos_principal", "mirror/host@OTHER"),
+                "no key of this name and realm",
+            ),
+            (
+                with("kerberos_service_name", "other"),
+                "does not know other/127.0.0.1@TEST",
+            ),
         ] {
-            std::fs::write(path("checked"), alone.replace(from, to)).unwrap();
+            std::fs::write(path("checked"), checked).unwrap();
             let (_, printed) = check(Path::new(&path("checked")), &["--json"]).await;
             assert!(printed.contains(wanted), "{wanted}: {printed}");
         }

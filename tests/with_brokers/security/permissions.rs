@@ -23,6 +23,7 @@ use crate::support::producer::records;
 use crate::support::security::{
     Authority, PASSWORD, add_scram_user, secret_file, with_sasl, with_tls,
 };
+use crate::support::settings::Settings;
 use crate::support::shell::{admin_file, paste_as_super_user};
 use crate::support::status::{scaled, wait_mirrored};
 use crate::support::steps::{arrives, grow, produce, stop_and_time, wait_in, wait_mirroring};
@@ -238,23 +239,18 @@ mod long {
             connections::tls(&authority) + &connections::password("SCRAM-SHA-512", &authority);
         let keys = format!("protocol = \"SASL_SSL\"\n{keys}");
         let text = connections::secured(&source, &destination, &names, &keys);
-        let text = text.replace(
-            "[mirror.source.security]",
-            &format!(
-                "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{id}.*\"]\n\
-                 [mirror.acls]\ninclude = [\"TOPIC;*;*;*;User:{id}.*\"]\n\
-                 ignore_principals = [\"User:[*]\"]\n\
-                 [mirror.quotas]\nsync = true\n\n[mirror.source.security]",
-                id = around.id
-            ),
-        );
+        let id = &around.id;
         let text = text
-            .replace("interval = \"1s\"", "interval = \"200ms\"")
-            .replacen(
-                "[destination]\n",
-                "[destination]\nrequest_timeout = \"5s\"\n",
-                1,
-            );
+            .set("destination.request_timeout", "5s")
+            .set("mirror.metadata_refresh_interval", "200ms")
+            .set("mirror.groups.interval", "200ms")
+            .set_list("mirror.groups.include", &[&format!("{id}.*")])
+            .set_list(
+                "mirror.acls.include",
+                &[&format!("TOPIC;*;*;*;User:{id}.*")],
+            )
+            .set_list("mirror.acls.ignore_principals", &["User:[*]"])
+            .set("mirror.quotas.sync", true);
         let one = member(&text, "one", SHORT_SESSION);
         let mut one = Daemon::start(&one);
 

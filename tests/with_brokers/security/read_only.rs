@@ -25,6 +25,7 @@ use crate::support::poll_until;
 use crate::support::process::{free_port, signal};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::shell::paste;
 use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
@@ -49,8 +50,9 @@ fn configured(
 ) -> String {
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
-    let often = format!("metadata_refresh_interval = \"500ms\"\nread_only = \"{read_only}\"");
-    config(&from, &to, topics, extra).replacen("metadata_refresh_interval = \"1s\"", &often, 1)
+    config(&from, &to, topics, extra)
+        .set("mirror.metadata_refresh_interval", "500ms")
+        .set("mirror.read_only", read_only)
 }
 
 /// A producer that logs in as `mirror`.
@@ -200,13 +202,13 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     daemon.kill();
     let directory = tempfile::tempdir().unwrap();
     let file = secret_file(directory.path(), PASSWORD);
-    let plain = destination.direct_bootstrap();
-    let client = destination.bootstrap();
-    reconfigure(&daemon, &plain, &client);
-    let login = format!(
-        "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}\n\n[listener]"
-    );
-    reconfigure(&daemon, "[listener]", &login);
+    reconfigure(&daemon, |text| {
+        text.set_servers("destination", &destination.bootstrap())
+            .set("destination.security.protocol", "SASL_PLAINTEXT")
+            .set("destination.security.sasl_mechanism", "PLAIN")
+            .set("destination.security.username", "mirror")
+            .set("destination.security.password_file", file.to_str().unwrap())
+    });
     daemon.start_again();
     wait_hindered(&mut daemon, "is no super user").await;
     wait_rules(destination, &everything).await;
@@ -330,14 +332,17 @@ async fn another_file_lifts_and_denies() {
     let text = configured(source, destination, &[&stays, &goes], "acl", "");
     let mut daemon = Daemon::start(&text);
     wait_rules(destination, &[deny(&stays), deny(&goes)]).await;
-    let reload = |daemon: &Daemon, from: &str, to: &str| {
-        reconfigure(daemon, from, to);
+
+    let reload = |daemon: &Daemon, edited: String| {
+        reconfigure(daemon, |_| edited);
         signal(daemon.pid().unwrap(), "HUP");
     };
-    reload(&daemon, &format!(", {goes:?}]"), "]");
+    let one_topic = text.set_list("mirror.topics.include", &[&stays]);
+    reload(&daemon, one_topic.clone());
     wait_in(&mut daemon, &goes, 0, "STOPPED").await;
     assert_left(destination, &[deny(&stays)]).await;
-    reload(&daemon, "read_only = \"acl\"", "read_only = \"detect\"");
+
+    reload(&daemon, one_topic.set("mirror.read_only", "detect"));
     wait_rules(destination, &[]).await;
     produce(source, &stays, 0, &records(1, 100)).await;
     arrives(source, destination, &[&stays]).await;
@@ -346,7 +351,8 @@ async fn another_file_lifts_and_denies() {
         (!shown).then_some(()).ok_or_else(|| "not yet".to_owned())
     })
     .await;
-    reload(&daemon, "read_only = \"detect\"", "read_only = \"acl\"");
+
+    reload(&daemon, one_topic);
     wait_rules(destination, &[deny(&stays)]).await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_in(&mut daemon, &stays, 0, "STOPPED").await;
@@ -464,7 +470,7 @@ async fn what_was_stopped_before_a_crash_is_given_back_without_its_source_or_an_
     produce(destination, &state, 0, &written).await;
     let dead = format!("127.0.0.1:{}", free_port());
     let text = config(&dead, &destination.direct_bootstrap(), &[&topic], "");
-    let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
+    let mut daemon = Daemon::start(&text.set("state.partitions", 1));
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_config(destination, &topic, "retention.ms", "86400000").await;
     let said = daemon.log_lines_with(&["WARN", "no authorizer any more", &topic]);

@@ -8,6 +8,7 @@ mod long {
     use crate::support::daemon::config;
     use crate::support::ends::look;
     use crate::support::producer::records;
+    use crate::support::settings::Settings;
     use crate::support::steps::produce;
     use crate::support::{poll_until, process};
 
@@ -58,8 +59,9 @@ mod long {
             &tables,
         );
         // The time is that of the record at offset 12.
-        let keys = "[mirror.topics]\nprefix = 'eu.'\nstart = '2023-11-14T22:13:32Z'";
-        let text = text.replace("[mirror.topics]", keys);
+        let text = text
+            .set("mirror.topics.start", "2023-11-14T22:13:32Z")
+            .set("mirror.topics.prefix", "eu.");
         let file = directory.join("truemirror.toml");
         std::fs::write(&file, text).unwrap();
 

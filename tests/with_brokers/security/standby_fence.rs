@@ -13,6 +13,7 @@ use crate::support::operate::done;
 use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::records;
+use crate::support::settings::{Settings, fill_in};
 use crate::support::shell::paste;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in};
 
@@ -33,8 +34,7 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
         &[topic],
         policy,
     );
-    let daemon =
-        Daemon::start(&file.replace("name = \"test\"", "name = \"test\"\npair = \"test-back\""));
+    let daemon = Daemon::start(&file.set("mirror.pair", "test-back"));
 
     arrives(active, standby, &[topic]).await;
     daemon.wait_logged(&["standby fenced"]).await;
@@ -53,11 +53,8 @@ async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the
     // The fence of a switch, whose record only the dead source has.
     end(&mut daemon).await;
     create(standby, &[deny(&topic)]).await;
-    reconfigure(
-        &daemon,
-        &active.direct_bootstrap(),
-        &format!("127.0.0.1:{}", free_port()),
-    );
+    let nowhere = format!("127.0.0.1:{}", free_port());
+    reconfigure(&daemon, |file| file.set_servers("mirror.source", &nowhere));
     daemon.start_again();
 
     done(
@@ -85,7 +82,7 @@ async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
 
     let page = Page::read("docs/runbook/no-truemirror.md");
     let script = page.script_for(&standby.direct_bootstrap());
-    paste(&script.replace("orders", &topic), standby, &[]).await;
+    paste(&fill_in(&script, "orders", &topic), standby, &[]).await;
     stranger(standby)
         .await
         .produce(&topic, 0, &records(2, 3))

@@ -14,6 +14,7 @@ use crate::support::operate::{check, done, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::security::{PASSWORD, add_scram_user, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce};
 
@@ -160,11 +161,6 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
         .await;
 }
 
-/// Adds keys to the `[[mirror]]` of a file.
-fn with_keys(file: &str, keys: &str) -> String {
-    file.replace("name = \"test\"", &format!("name = \"test\"\n{keys}"))
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
     let turn = guarded_pair().await;
@@ -182,7 +178,7 @@ async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
         produce(home, &topic, 0, &records(1, 10)).await;
         add_copier(home, &topic).await;
         let file = config(&at_home, &at_standby, &[&topic], login);
-        let mut forth = Daemon::start(&with_keys(&file, "pair = \"back\""));
+        let mut forth = Daemon::start(&file.set("mirror.pair", "back"));
         wait_mirrored(&mut forth, &topic, 0).await;
 
         let dry_run = done(&mut forth, &[&SWITCH[..], &["--dry-run"]].concat()).await;
@@ -211,7 +207,10 @@ async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
         &[&topic],
         "",
     );
-    let mut daemon = Daemon::start(&with_keys(&file, "pair = \"back\"\nread_only = \"acl\""));
+    let file = file
+        .set("mirror.pair", "back")
+        .set("mirror.read_only", "acl");
+    let mut daemon = Daemon::start(&file);
     wait_rules(standby, &[deny(&topic)]).await;
     wait_rounds(&mut daemon, "read_only", 2).await;
 

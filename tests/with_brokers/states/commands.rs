@@ -22,6 +22,7 @@ use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, records};
 use crate::support::proxy::Mode;
+use crate::support::settings::{Settings, mirror_as};
 use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{
     arrives, end, end_of, produce, reconfigure, restart, start, wait_config, wait_in,
@@ -324,10 +325,11 @@ async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaClus
     let home = of_mirror("test", STATE_PARTITIONS);
     let mark = [state_record(key, Some(mark))];
     produce(destination, &state_topic(&[topic]), home, &mark).await;
-    let theirs = format!("include = [{topic:?}]");
-    let nothing = "include = [\"nothing\"]";
-    reconfigure(daemon, &theirs, nothing);
-    reconfigure(daemon, "[group]\nid = \"", "[group]\nid = \"later-");
+    let later_group = format!("later-{}", state_topic(&[topic]));
+    reconfigure(daemon, |file| {
+        file.set_list("mirror.topics.include", &["nothing"])
+            .set("group.id", later_group)
+    });
     daemon.start_again();
     poll_until("ready", async || match daemon.get("/readyz").await? {
         (200, _) => Ok(()),
@@ -393,11 +395,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let mirror = text.split("[[mirror]]").nth(1).unwrap();
-    let twice = format!(
-        "{text}\n[[mirror]]{}",
-        mirror.replace("\"test\"", "\"zest\"")
-    );
+    let twice = format!("{text}{}", mirror_as(&text, "zest"));
     let mut daemon = Daemon::start(&twice);
     // Whichever looks at its source first has it.
     let status = daemon
@@ -429,8 +427,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     // A mirror that is added later does not get the topic, regardless of the mirror's name.
-    let later = mirror.replace("\"test\"", "\"best\"");
-    let plan = planned(&format!("{twice}\n[[mirror]]{later}")).await;
+    let plan = planned(&(twice + &mirror_as(&text, "best"))).await;
     let of_topic = plan.iter().filter(|row| row["name"] == *topic);
     let refused = of_topic.filter(|row| row["action"] == "refused");
     let refused: Vec<_> = refused.map(|row| &row["mirror"]).collect();

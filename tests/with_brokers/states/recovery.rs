@@ -39,6 +39,7 @@ use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, reco
 use crate::support::proxy::{Action, Mode, Replace, Rule};
 use crate::support::raw::{FETCH, on_records_with, position, produce_raw};
 use crate::support::segments::batches;
+use crate::support::settings::Settings;
 use crate::support::status::{is_in, partitions, reason, scaled, wait_failed, wait_mirrored};
 use crate::support::steps::{
     all_ends, arrives, end, end_of, grow, produce, reconfigure, restart, restart_without_source,
@@ -208,7 +209,7 @@ async fn a_state_batch_larger_than_one_read_is_loaded() {
     let largest = largest.iter().map(|batch| batch.bytes).max().unwrap();
     assert!(largest > 5 << 20, "the batch is of {largest} bytes only");
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
+    let mut daemon = Daemon::start(&text.set("state.partitions", 1));
     wait_mirrored(&mut daemon, &topic, 0).await;
     let indexes: Vec<i32> = (0..PARTITIONS).collect();
     let found = read_states(&mut daemon, "old", "many", &indexes).await;
@@ -268,11 +269,9 @@ async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     ];
     let of_state = ConfigOf::Topic(state.clone());
     destination.alter_config(&of_state, &at_once).await;
-    reconfigure(
-        &daemon,
-        &format!("include = [{old:?}]"),
-        &format!("include = [{new:?}]"),
-    );
+    reconfigure(&daemon, |file| {
+        file.set_list("mirror.topics.include", &[&new])
+    });
     daemon.start_again();
     wait_mirrored(&mut daemon, &new, 0).await;
     poll_until("compaction has removed the old values", async || {
@@ -563,9 +562,8 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     end(&mut daemon).await;
     // `plan` also accepts the confirmation that the error message recommends.
     let text = std::fs::read_to_string(daemon.config_file()).unwrap();
-    let confirmed = format!("[mirror.source]\ncluster_id = \"{theirs}\"");
     for (text, is_refused) in [
-        (text.replace("[mirror.source]", &confirmed), false),
+        (text.set("mirror.source.cluster_id", theirs), false),
         (text, true),
     ] {
         let plan = planned(&text).await;
@@ -748,7 +746,7 @@ async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
     .await;
 
     end(&mut daemon).await;
-    reconfigure(&daemon, "max = \"1s\"", "max = \"1s\"\nmax_attempts = 2");
+    reconfigure(&daemon, |file| file.set("mirror.retry.max_attempts", 2));
     daemon.start_again();
     wait_mirrored(&mut daemon, &topic, 0).await;
     damage("spoilt once more").await;
@@ -853,7 +851,7 @@ async fn partitions_that_are_stopped_together_write_their_fences_together() {
         produce(source, &topic, index, &records(1, 3)).await;
     }
     arrives(source, destination, &[&topic]).await;
-    restart_without_source(&mut daemon, source).await;
+    restart_without_source(&mut daemon).await;
     destination.proxy().reset_counts();
     stop_and_time(&mut daemon, &topic, PARTITIONS as usize).await;
     let fences = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
@@ -1047,7 +1045,7 @@ mod long {
         produce(source, &topic, 0, &records(1, 10)).await;
         let mut daemon = start(source, &destination, &[&topic]);
         wait_mirrored(&mut daemon, &topic, 0).await;
-        restart_without_source(&mut daemon, source).await;
+        restart_without_source(&mut daemon).await;
         // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them
         // allows markers.
         let denied = [7, 9].map(|operation| {

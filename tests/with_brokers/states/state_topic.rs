@@ -14,6 +14,7 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
+use crate::support::settings::Settings;
 use crate::support::status::{is_in, wait_mirrored};
 use crate::support::steps::{
     arrives, end, produce, reconfigure, restart, start, stop_and_time, trim, wait_in,
@@ -53,7 +54,7 @@ async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted
     producer.abort().await;
 
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
+    let mut daemon = Daemon::start(&text.set("state.partitions", 1));
     wait_mirrored(&mut daemon, &topic, 0).await;
     assert_eq!(daemon.get("/readyz").await.unwrap().0, 200);
 }
@@ -175,11 +176,7 @@ async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_anot
     assert_eq!(code, Some(0), "{printed}");
     let (code, printed) = moving().await;
     assert!(code == Some(1) && printed.contains("exists"), "{printed}");
-    reconfigure(
-        &daemon,
-        &format!("topic = {old:?}"),
-        &format!("topic = {new:?}"),
-    );
+    reconfigure(&daemon, |file| file.set("state.topic", &new));
     daemon.start_again();
     wait_in(&mut daemon, &stopped, 0, "STOPPED").await;
     produce(source, &copied, 0, &records(2, 3)).await;
@@ -191,7 +188,9 @@ async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_anot
     .await;
 
     end(&mut daemon).await;
-    reconfigure(&daemon, &new, "__share_group_state");
+    reconfigure(&daemon, |file| {
+        file.set("state.topic", "__share_group_state")
+    });
     let (code, printed) = check(&file, &["--json"]).await;
     assert!(
         code == Some(1) && printed.contains("reserve the name"),

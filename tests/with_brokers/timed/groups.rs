@@ -11,6 +11,7 @@ use crate::support::kafka::{shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::process::cpu_time;
 use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::settings::Settings;
 use crate::support::status::{hold_to, partitions, scaled, wait_rounds};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,8 +41,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     let to = destination.bootstrap();
     let pattern = format!("{prefix}-[0-9]+");
     let text = config(&from, &to, &[&pattern], &extra);
-    let mut daemon =
-        Daemon::start(&text.replace("refresh_interval = \"1s\"", "refresh_interval = \"30s\""));
+    let mut daemon = Daemon::start(&text.set("mirror.metadata_refresh_interval", "30s"));
     let all = (groups as f64) * f64::from(PARTITIONS);
     let name = "truemirror_group_offsets_committed_total";
     // Groups of partitions that are not MIRRORING yet wait for the next round.

@@ -8,6 +8,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::ends::ends;
 use crate::support::kafka::{ClusterOptions, KafkaCluster, unique};
 use crate::support::process::{cpu_time, resident_bytes};
+use crate::support::settings::Settings;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_idle_partitions_cost_next_to_nothing() {
@@ -20,7 +21,7 @@ async fn a_thousand_idle_partitions_cost_next_to_nothing() {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut daemon = Daemon::start(
         &config(&source.bootstrap(), &destination.bootstrap(), &names, "")
-            .replace("refresh_interval = \"1s\"", "refresh_interval = \"30s\""),
+            .set("mirror.metadata_refresh_interval", "30s"),
     );
     daemon
         .wait_until("all are mirroring", |status| {

@@ -23,6 +23,7 @@ use crate::support::process::free_port;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::segments::{batches, batches_of_replica};
+use crate::support::settings::Settings;
 use crate::support::steps::{all_ends, arrives, produce, trim, wait_in};
 
 /// A broker id that no test cluster has.
@@ -42,7 +43,7 @@ pub(crate) fn table(cluster: &KafkaCluster) -> String {
 fn truncating(from: &KafkaCluster, to: &KafkaCluster, topics: &[&str]) -> String {
     let policy = "[mirror.policy]\non_divergence = \"truncate\"\n";
     let text = daemon_config(&from.bootstrap(), &to.bootstrap(), topics, policy);
-    text.replacen("[listener]\n", &format!("{}[listener]\n", table(to)), 1)
+    table(to) + &text
 }
 
 fn takeover(cluster: &KafkaCluster) -> (Cluster, Takeover) {
@@ -143,7 +144,8 @@ async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
             "no controller in destination.takeover.controllers answers",
         ),
     ] {
-        std::fs::write(file.path(), text.replace(&controller, controllers)).unwrap();
+        let text = text.set_list("destination.takeover.controllers", &[controllers]);
+        std::fs::write(file.path(), text).unwrap();
         let (_, printed) = check(file.path(), &["--json"]).await;
         assert!(printed.contains(found), "{printed}");
     }

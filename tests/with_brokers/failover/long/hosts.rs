@@ -7,6 +7,7 @@ use crate::support::namespace::{Host, in_own_network};
 use crate::support::operate::text;
 use crate::support::producer::records;
 use crate::support::security::Authority;
+use crate::support::settings::fill_in;
 use crate::support::steps::{arrives, produce};
 use crate::support::{poll_until, process};
 
@@ -30,13 +31,17 @@ async fn three_hosts() {
     for id in 1..=3 {
         let host = Host::new(id).await;
         let own = authority.issue("host", &[&host.address]);
-        let mut tables = tables.replace("kafka-1.us.example.org", &host.address);
+        let mut tables = fill_in(tables, "kafka-1.us.example.org", &host.address);
         for (name, path) in [
             ("tls.crt", own.cert_file),
             ("tls.key", own.key_file),
             ("ca.pem", authority.ca_file()),
         ] {
-            tables = tables.replace(&format!("/etc/truemirror/{name}"), path.to_str().unwrap());
+            tables = fill_in(
+                &tables,
+                &format!("/etc/truemirror/{name}"),
+                path.to_str().unwrap(),
+            );
         }
         let file = destination.directory().join(format!("host-{id}.toml"));
         let servers = destination.bootstrap();

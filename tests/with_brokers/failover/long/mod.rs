@@ -27,7 +27,8 @@ use crate::support::kafka::{CONTROLLER_ID, ClusterOptions, ConfigOf, KafkaCluste
 use crate::support::operate::{offline, operate, planned, text};
 use crate::support::poll_until;
 use crate::support::process::free_port;
-use crate::support::steps::reconfigure;
+use crate::support::settings::Settings;
+use crate::support::steps::reload;
 
 /// A cluster, and the process that copies into it.
 pub(crate) struct Site {
@@ -240,7 +241,7 @@ async fn fail_over_unplanned(
 
 /// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has
 /// cut the topic, and whether it has deleted it. Both are as foreseen.
-async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -> [bool; 2] {
+async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool; 2] {
     let topic_id = to.topic_id(TOPIC).await;
     let is_new = to.daemon.is_none();
     let file = if is_new {
@@ -248,15 +249,9 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -
         assert_eq!(code, Some(0), "{printed}");
         printed
     } else {
-        if let Some((old, new)) = policy {
-            let reloads =
-                |daemon: &Daemon| daemon.log_lines_with(&["configuration reloaded"]).len();
-            let before = reloads(to.daemon());
-            reconfigure(to.daemon(), old, new);
-            poll_until("the file is read", async || {
-                (reloads(to.daemon()) > before)
-                    .then_some(())
-                    .ok_or_else(String::new)
+        if let Some(policy) = policy {
+            reload(to.daemon(), |file| {
+                file.set("mirror.policy.on_divergence", policy)
             })
             .await;
         }
@@ -350,7 +345,7 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
         &[TOPIC],
         &more,
     );
-    us.daemon = Some(Daemon::start(&file.replace("\"test\"", "\"eu-to-us\"")));
+    us.daemon = Some(Daemon::start(&file.set("mirror.name", "eu-to-us")));
     us.until(DESCRIBE, &["3 MIRRORING"]).await;
 
     let memory = Arc::new(Memory::default());
@@ -388,8 +383,8 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
             passive.kafka.wait_in_sync(TOPIC).await;
         }
         let policy = match failover {
-            4 => Some(("\"truncate\"", "\"recreate\"")),
-            6 => Some(("\"recreate\"", "\"truncate\"")),
+            4 => Some("recreate"),
+            6 => Some("truncate"),
             _ => None,
         };
         if failover == 6 {

@@ -19,6 +19,7 @@ use crate::support::poll_until;
 use crate::support::process::{self, free_port};
 use crate::support::producer::{Producer, ProducerOptions};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
+use crate::support::settings::Settings;
 use crate::support::status::count;
 
 /// The login of the applications, in librdkafka's words.
@@ -195,11 +196,10 @@ impl Pair {
         let active = &self.active;
         let passive = &self.passive;
         [(active, passive), (passive, active)].map(|(from, to)| {
-            let names = format!("name = {:?}\npair = {:?}", to.mirror, from.mirror);
-            let listener = format!("[listener]\nbind = \"127.0.0.1:{}\"", free_port());
             let file = secured(&from.kafka, &to.kafka, include, keys)
-                .replace("name = \"test\"", &names)
-                .replace("[listener]\nbind = \"127.0.0.1:0\"", &listener);
+                .set("mirror.name", to.mirror)
+                .set("mirror.pair", from.mirror)
+                .set("listener.bind", format!("127.0.0.1:{}", free_port()));
             // Offsets of groups arrive only if the switch copies them.
             file + "[mirror.groups]\ninterval = \"10m\"\n"
         })

@@ -15,6 +15,7 @@ use crate::support::checker::read_all;
 use crate::support::ends::look;
 use crate::support::groups::member;
 use crate::support::kafka::{CONTROLLER_ID, ConfigOf, shared_pair};
+use crate::support::settings::Settings;
 use crate::support::status::{reason, scaled, seed};
 use crate::support::steps::{end_of, reconfigure, stop_and_time, wait_config};
 
@@ -221,7 +222,7 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> D
     daemon.kill();
     // This broker leaves the ISR at once, and truemirror at the end of its session.
     destination.stop(3).await;
-    reconfigure(&daemon, limit, "");
+    reconfigure(&daemon, |file| file.unset("mirror.fetch"));
     daemon.start_again();
     daemon
 }

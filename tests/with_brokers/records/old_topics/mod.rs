@@ -39,7 +39,7 @@ fn start_with(
     let fill = format!("[mirror.fill]\nmethod = {method:?}\nthreshold = \"0s\"\n{more}");
     let mut text = config(&source.bootstrap(), &to.bootstrap(), topics, &fill);
     if method == "takeover" {
-        text = text.replacen("[listener]\n", &format!("{}[listener]\n", table(to)), 1);
+        text = table(to) + &text;
     }
     Daemon::start(&text)
 }

@@ -9,8 +9,9 @@ use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::{done, offline};
 use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{arrives, produce, reconfigure};
+use crate::support::steps::{arrives, produce, reload};
 
 /// A source and a destination.
 type Pair = (&'static KafkaCluster, &'static KafkaCluster);
@@ -88,19 +89,9 @@ impl Case {
         done(&mut self.daemon, &arguments).await;
     }
 
-    /// Changes the file of the running process, and waits for the log line that the manual names.
-    pub(super) async fn set(&self, from: &str, to: &str) {
-        let reloads = || {
-            self.daemon
-                .log_lines_with(&["configuration reloaded"])
-                .len()
-        };
-        let before = reloads();
-        reconfigure(&self.daemon, from, to);
-        poll_until("the file is read", async || {
-            (reloads() > before).then_some(()).ok_or_else(String::new)
-        })
-        .await;
+    /// Changes a setting of the running process.
+    pub(super) async fn set(&self, name: &str, value: impl Into<toml_edit::Value>) {
+        reload(&self.daemon, |file| file.set(name, value)).await;
     }
 
     /// Runs `recover`, and expects a copy.

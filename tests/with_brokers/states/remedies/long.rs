@@ -19,9 +19,10 @@ use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_answer, on_fetch_answer, on_records_with};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{
-    end, grow, produce, reconfigure, restart, restart_without_source, stop_and_time,
+    end, grow, produce, reconfigure, reload, restart, restart_without_source, stop_and_time,
     stop_with_control_record, trim,
 };
 
@@ -125,14 +126,14 @@ async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
     let mut case = Case::healthy(shared_pair().await, extra).await;
     trim(case.destination, &case.topic, 6).await;
     case.fails("set on_divergence = \"recreate\"").await;
-    case.set("\"fail\"", "\"recreate\"").await;
+    case.set("mirror.policy.on_divergence", "recreate").await;
     case.mirrors().await;
 
     trim(case.source, &case.topic, 4).await;
     trim(case.destination, &case.topic, 6).await;
     case.fails("is to be deleted and mirrored again").await;
     case.fails("which cannot be done").await;
-    case.set("prefix_limit = 3", "prefix_limit = 4").await;
+    case.set("mirror.fill.prefix_limit", 4).await;
     case.recovers().await;
 }
 
@@ -169,7 +170,7 @@ async fn gap() -> Case {
 #[tokio::test]
 async fn a_gap_is_filled() {
     let mut case = gap().await;
-    case.set("\"fail\"", "\"fill\"").await;
+    case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
 }
 
@@ -201,7 +202,7 @@ async fn missed_deletions() -> Case {
 #[tokio::test]
 async fn missed_deletions_are_accepted() {
     let mut case = missed_deletions().await;
-    case.set("\"fail\"", "\"fill\"").await;
+    case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
 }
 
@@ -217,7 +218,7 @@ async fn the_prefix_limit_is_raised() {
     trim(source, &topic, 4).await;
     let mut case = Case::start(pair, &topic, "[mirror.fill]\nprefix_limit = 3");
     case.fails("mirror.fill.prefix_limit allows").await;
-    case.set("prefix_limit = 3", "prefix_limit = 4").await;
+    case.set("mirror.fill.prefix_limit", 4).await;
     case.recovers().await;
 }
 
@@ -400,7 +401,7 @@ async fn the_memory_limit_is_raised() {
     let mut case = Case::start(pair, &topic, extra);
     case.fails("must encode a batch again").await;
     case.fails("restart the process").await;
-    reconfigure(&case.daemon, "2MiB", "8MiB");
+    reconfigure(&case.daemon, |file| file.set("limits.memory", "8MiB"));
     restart(&mut case.daemon).await;
     case.mirrors().await;
 }
@@ -473,11 +474,15 @@ async fn another_source_cluster_is_confirmed() {
     let (other, destination) = shared_pair().await;
     let mut case = Case::healthy((turn.source, destination), "").await;
     other.create_topic(&case.topic, 1, 1, &[]).await;
-    case.set(&turn.source.bootstrap(), &other.bootstrap()).await;
+    reload(&case.daemon, |file| {
+        file.set_servers("mirror.source", &other.bootstrap())
+    })
+    .await;
     case.source = other;
     case.fails("the source is cluster").await;
-    let confirmed = format!("[mirror.source]\ncluster_id = \"{}\"", other.cluster_id());
-    case.set("[mirror.source]", &confirmed).await;
+
+    case.set("mirror.source.cluster_id", other.cluster_id())
+        .await;
     // The new cluster has other records.
     case.mirrors_again_at_once().await;
 }
@@ -497,16 +502,17 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let text = text.replace("\"test\"", "\"zest\"");
-    let text = text.replace("[mirror.topics]", "[mirror.topics]\nexclude = []");
+    let text = text.set("mirror.name", "zest");
     let mut case = Case::configured(pair, &topic, &text);
     wait_mirrored(&mut case.daemon, &topic, 0).await;
     let second = another_mirror("test", &source.bootstrap(), &[&topic]);
-    case.set("[[mirror]]", &format!("{second}\n[[mirror]]"))
-        .await;
+    reload(&case.daemon, |file| format!("{file}{second}")).await;
     case.fails("mirrors this topic; exclude it").await;
-    case.set("exclude = []", &format!("exclude = [{topic:?}]"))
-        .await;
+
+    reload(&case.daemon, |file| {
+        file.set_list("mirror.topics.exclude", &[&topic])
+    })
+    .await;
     case.fails("has stopped this topic").await;
     case.paste("start").await;
     case.mirrors().await;
@@ -520,7 +526,7 @@ async fn a_stop_without_control_records_ends_without_a_fence() {
     let proxy = turn.destination.proxy();
     proxy.add(super::without_control_records());
     let mut case = Case::healthy((turn.source, turn.destination), "").await;
-    restart_without_source(&mut case.daemon, case.source).await;
+    restart_without_source(&mut case.daemon).await;
     stop_and_time(&mut case.daemon, &case.topic, 1).await;
     let words = ["fenced=false", "does not support WriteTxnMarkers"];
     case.daemon.wait_logged(&words).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::support::checker::{CheckOptions, assert_equal};
+use crate::support::daemon::with_state_topic;
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::ConfigOf;
 
@@ -90,7 +91,7 @@ async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
     let text = truncating(new, old, &[&topic]);
     // Another state topic knows nothing of the stop. The records alone must give the same offsets.
     for text in [
-        text.replace("__mirror_state_", "__other_state_"),
+        with_state_topic(&text, &unique("__other_state")),
         text.clone(),
     ] {
         let plan = format!("{:#?}", planned(&text).await);

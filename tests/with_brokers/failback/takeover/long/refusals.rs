@@ -3,6 +3,7 @@
 use super::*;
 use crate::security::acls::{self, ALL, ALLOW, CLUSTER, LITERAL, PREFIXED, TOPIC, rule};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
+use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
 use crate::support::steps::end_of;
 
@@ -49,8 +50,9 @@ async fn a_missing_right_and_a_shared_listener() {
     let brokers = &KafkaCluster::start(options).await;
     let file = secret_file(brokers.directory(), PASSWORD);
     let configure = |text: String| {
-        let text = text.replace(&brokers.bootstrap(), &brokers.direct_bootstrap());
-        let text = text.replace(&brokers.controller(), &brokers.bootstrap());
+        let text = text
+            .set_servers("destination", &brokers.direct_bootstrap())
+            .set_list("destination.takeover.controllers", &[&brokers.bootstrap()]);
         format!(
             "{text}[destination.takeover.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\n\
              username = \"mirror\"\npassword_file = {file:?}"

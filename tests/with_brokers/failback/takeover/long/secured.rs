@@ -5,6 +5,7 @@ use crate::commands::init::with_own_names;
 use crate::support::operate::offline;
 use crate::support::process::free_port;
 use crate::support::security::{Authority, PASSWORD, secret_file, with_mutual_tls, with_sasl};
+use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
 use crate::support::steps::{end_of, reconfigure};
 
@@ -59,13 +60,15 @@ async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
         _ => tables("127.0.0.1", "another"),
     };
     let text = truncating(source, brokers, &[&topic])
-        .replace(&brokers.bootstrap(), &brokers.direct_bootstrap());
+        .set_servers("destination", &brokers.direct_bootstrap());
     let end = end_of(brokers, &topic).await;
     let mut daemon = Daemon::start(&format!("{text}{wrong}"));
     wait_failed(&mut daemon, &topic, 0, &[remedy]).await;
     assert_eq!(end_of(brokers, &topic).await, end);
     daemon.kill();
-    reconfigure(&daemon, &wrong, &tables("127.0.0.1", PASSWORD));
+    reconfigure(&daemon, |_| {
+        format!("{text}{}", tables("127.0.0.1", PASSWORD))
+    });
     daemon.start_again();
     wait_in(&mut daemon, &topic, 0, "FAILED").await;
     done(
@@ -149,7 +152,7 @@ async fn init_names_the_missing_keys_and_its_table_cuts_a_log() {
     .await;
     assert_eq!(code, Some(0), "{printed}");
 
-    let config = with_own_names(&file, &topic).replace("\"fail\"", "\"truncate\"");
+    let config = with_own_names(&file, &topic).set("mirror.policy.on_divergence", "truncate");
     let _daemon = Daemon::start(&config);
     arrives(source, brokers, &[&topic]).await;
 }
