@@ -277,7 +277,10 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn share_groups_are_synced_by_their_own_calls() {
-    let (source, destination) = shared_pair().await;
+    // `share_groups` says why this test stays off the shared clusters.
+    let turn = pairs::plain_pair().await;
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("share-groups");
     let shares = unique("share-groups-g-sh");
     let consumers = unique("share-groups-g-c");

@@ -1,20 +1,27 @@
 //! Share groups: their topics keep their batches, and a switch brings no finished record again.
+//!
+//! These tests stay off the shared clusters. A slow share coordinator delays the offsets of all
+//! groups of its broker, and so the stops of other tests.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{
     accept_jobs, set_share_offset, share_group, share_offset, wait_share_offset,
 };
-use crate::support::kafka::{shared_pair, unique};
+use crate::support::kafka::unique;
 use crate::support::operate::done;
+use crate::support::pairs::plain_pair;
 use crate::support::process::signal;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::segments::batch_count;
+use crate::support::settings::Settings;
 use crate::support::status::wait_rounds;
 use crate::support::steps::{arrives, produce};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
-    let (source, destination) = shared_pair().await;
+    let turn = plain_pair().await;
+    let source = turn.source;
+    let destination = turn.destination;
     let names = ["shared-jobs", "unjoined", "joined"].map(unique);
     let topics @ [shared, excluded, other] = names.each_ref().map(String::as_str);
     let producer = Producer::new(
@@ -29,10 +36,7 @@ async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
     share_group(source, shared, shared).await;
     set_share_offset(source, shared, shared, 0).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &topics, "");
-    let daemon = Daemon::start(&text.replace(
-        "[mirror.topics]",
-        &format!("[mirror.topics]\njoin_exclude = [{excluded:?}]"),
-    ));
+    let daemon = Daemon::start(&text.set_list("mirror.topics.join_exclude", &[excluded]));
     arrives(source, destination, &topics).await;
     // No batch is joined before the first search for share groups ends. So a second backlog follows
     // it.
@@ -51,7 +55,9 @@ async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_lag_gets_the_end_and_a_switch_counts_the_repeats_of_the_others() {
-    let (source, destination) = shared_pair().await;
+    let turn = plain_pair().await;
+    let source = turn.source;
+    let destination = turn.destination;
     let names = ["jobs", "jobs-finished", "jobs-reset", "jobs-stuck"].map(unique);
     let [topic, finished, reset, stuck] = names.each_ref().map(String::as_str);
     source.create_topic(topic, 1, 1, &[]).await;
@@ -99,7 +105,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn no_finished_record_comes_again_there_and_back_twice() {
-        let (mut active, mut standby) = shared_pair().await;
+        let turn = plain_pair().await;
+        let mut active = turn.source;
+        let mut standby = turn.destination;
         let [topic, group] = ["jobs-back", "jobs-back-workers"].map(unique);
         active.create_topic(&topic, 1, 1, &[]).await;
         share_group(active, &group, &topic).await;
