@@ -1,5 +1,5 @@
-//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh` and `kafka-configs.sh`,
-//! as an administrator would. Each command starts a JVM.
+//! Pipes a printed script into a shell that has Kafka's own tools, as an administrator would. Each
+//! command starts a JVM.
 //!
 //! `truemirror check --grants --for drill,failback` prints such a script. It names the
 //! administrator's file of a secured cluster `admin-HOST-PORT.properties`, after the first
@@ -21,12 +21,17 @@ pub fn admin_file(cluster: &KafkaCluster) -> String {
 /// Runs the script unchanged, with the tools of `kafka`, in a directory with these files (name and
 /// text). Every command must succeed.
 pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)]) {
-    assert!(script.contains("kafka-acls.sh "), "no command: {script}");
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let tools = [
         ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
         ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
+        (
+            "kafka-reassign-partitions.sh",
+            "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
+        ),
     ];
+    let has_command = tools.iter().any(|(name, _)| script.contains(name));
+    assert!(has_command, "no command: {script}");
     kafka.write_scripts(directory.path(), &tools);
     for (name, text) in files {
         std::fs::write(directory.path().join(name), text).unwrap();

@@ -11,6 +11,7 @@ use crate::support::operate::{check, done, operate, text};
 use crate::support::pairs::{three_destinations, three_sources};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::settings::Settings;
 use crate::support::steps::{
     arrives, end, end_of, grow, produce, start, trim, wait_config, wait_in,
 };
@@ -302,10 +303,7 @@ async fn a_recreated_topic_keeps_its_replicas_and_its_min_insync_replicas() {
         &[&topic],
         RECREATE,
     );
-    let (before, after) = file.split_once("[mirror.topics]").unwrap();
-    let daemon = Daemon::start(&format!(
-        "{before}[mirror.topics]\nreplication_factor = 1{after}"
-    ));
+    let daemon = Daemon::start(&file.set("mirror.topics.replication_factor", 1));
     daemon
         .wait_logged(&["destination topic recreated", &topic])
         .await;
@@ -331,4 +329,36 @@ async fn check_and_status_name_a_copy_with_fewer_replicas() {
 
     let (_, checked) = check(&daemon.config_file(), &[]).await;
     assert!(checked.contains("would be less durable"), "{checked}");
+}
+
+/// For `tests/run full`: both clusters have three brokers.
+mod long {
+    use super::*;
+    use crate::support::shell::paste;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_printed_reassignment_adds_the_missing_replicas() {
+        let sources = three_sources().await;
+        let destinations = three_destinations().await;
+        let source = sources.source;
+        let destination = destinations.destination;
+        let topic = unique("reassigned");
+        source.create_topic(&topic, 1, 3, &[]).await;
+        destination.create_topic(&topic, 1, 1, &[]).await;
+
+        let mut daemon = start(source, destination, &[&topic]);
+        let status = wait_for_words(&mut daemon, "kafka-reassign-partitions.sh").await;
+        let (_, rest) = status.split_once("echo ").unwrap();
+        let command = format!("echo {}", rest.lines().next().unwrap());
+        paste(&command, destination, &[]).await;
+
+        poll_until("three replicas are in sync", async || {
+            let partitions = destination.partitions(&topic).await?;
+            let isr = &partitions[&0].isr;
+            (isr.len() == 3)
+                .then_some(())
+                .ok_or_else(|| format!("{isr:?}"))
+        })
+        .await;
+    }
 }
