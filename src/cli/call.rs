@@ -19,6 +19,19 @@ pub async fn call(command: Command, name: &str) -> Result<u8, OperateError> {
     ending
 }
 
+/// The exit code of a command that has ended with this error.
+pub fn exit_code_of(error: &OperateError) -> u8 {
+    if error.is_usage() {
+        exit::USAGE
+    } else if error.is_bad_config() {
+        exit::BAD_CONFIG
+    } else if error.is_above_limit() {
+        exit::ABOVE_LIMIT
+    } else {
+        exit::FAILED
+    }
+}
+
 const fn is_dry_run(command: &Command) -> bool {
     match command {
         Command::Start(args) => args.change.dry_run,

@@ -16,6 +16,6 @@ pub const INCOMPLETE: u8 = 5;
 pub const BAD_CONFIG: u8 = 78;
 
 /// The code of a command that has run to its end.
-pub(crate) const fn of_success(has_succeeded: bool) -> u8 {
+pub const fn of_success(has_succeeded: bool) -> u8 {
     if has_succeeded { DONE } else { FAILED }
 }

@@ -16,7 +16,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::BySide;
 use truemirror_kafka::record_format::hide_records;
 use truemirror_preflight::check::{self, GrantFlags, GrantOptions, Sites};
-use truemirror_preflight::plan::Detail;
+use truemirror_preflight::plan::{Detail, Plan};
 use truemirror_setup::init::InitArgs;
 use truemirror_setup::reverse::{ReverseArgs, ReverseError};
 use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
@@ -24,7 +24,7 @@ use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::output::to_json;
 use truemirror_wire::mirror_rpc::CommandResult;
 
-use crate::call::call;
+use crate::call::{call, exit_code_of};
 use crate::drill::{DrillArgs, DrillError};
 use crate::logging::journal::write_error;
 use crate::logging::start_logging;
@@ -165,7 +165,8 @@ fn check_offline(config: &Config, args: &CheckArgs) -> Result<u8, Reported> {
     Ok(exit::DONE)
 }
 
-fn findings_text(findings: &check::Findings, args: &CheckArgs) -> String {
+/// The output of `check` in the format that the arguments select.
+pub fn findings_text(findings: &check::Findings, args: &CheckArgs) -> String {
     if args.json {
         to_json(findings)
     } else if args.verbose {
@@ -197,15 +198,19 @@ fn plan(args: &PlanArgs, site: Option<&str>) -> Result<u8, Reported> {
         .block_on(planning)
         .map_err(|unknown| fail(exit::USAGE, unknown))?;
 
-    let text = if args.json {
+    print(&plan_text(&plan, &config, args));
+    Ok(exit::of_success(!plan.failed()))
+}
+
+/// The output of `plan` in the format that the arguments select.
+pub fn plan_text(plan: &Plan, config: &Config, args: &PlanArgs) -> String {
+    if args.json {
         plan.json()
     } else if args.verbose {
-        plan.text(&config, Detail::EachRow)
+        plan.text(config, Detail::EachRow)
     } else {
-        plan.text(&config, Detail::Folded)
-    };
-    print(&text);
-    Ok(exit::of_success(!plan.failed()))
+        plan.text(config, Detail::Folded)
+    }
 }
 
 fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -328,13 +333,8 @@ fn user(args: &UserArgs) -> Result<u8, Reported> {
 fn operate(command: Command) -> Result<u8, Reported> {
     start_logging(&errors_only()).map_err(failed)?;
     let name = typed_name(std::env::args_os()).unwrap_or_default();
-    match runtime()?.block_on(call(command, &name)) {
-        Ok(code) => Ok(code),
-        Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
-        Err(reason) if reason.is_bad_config() => Err(bad_config(reason)),
-        Err(reason) if reason.is_above_limit() => Err(fail(exit::ABOVE_LIMIT, reason)),
-        Err(reason) => Err(failed(reason)),
-    }
+    let ending = runtime()?.block_on(call(command, &name));
+    ending.map_err(|error| fail(exit_code_of(&error), error))
 }
 
 /// The name of the command in this line. The real parser replaces an alias by its command.

@@ -105,6 +105,15 @@ pub fn stdout() -> Box<dyn Write + Send> {
     Box::new(io::stdout())
 }
 
+/// A simulation has no terminal, even if its test runs in one.
+pub fn is_stdout_terminal() -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    if simulated::is_active() {
+        return false;
+    }
+    io::IsTerminal::is_terminal(&io::stdout())
+}
+
 pub fn stderr() -> Box<dyn Write + Send> {
     #[cfg(any(test, feature = "testing"))]
     if simulated::is_active() {

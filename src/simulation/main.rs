@@ -10,6 +10,7 @@ mod kafka;
 mod network;
 mod schedules;
 mod seeds;
+mod situations;
 
 /// The simulations spend a sixth of their time in the system's allocator.
 #[global_allocator]

@@ -10,6 +10,9 @@ pub use truemirror_domain::names::abridged;
 /// the right.
 pub fn plain_table(header: &[&str], right: &[usize]) -> Table {
     let mut table = Table::new();
+    if !truemirror_host::is_stdout_terminal() {
+        table.force_no_tty();
+    }
     table
         .load_preset(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Dynamic)

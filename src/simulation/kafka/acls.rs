@@ -1,5 +1,5 @@
-//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic. Nobody is a
-//! super user.
+//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic, and those
+//! that hide a topic. Nobody is a super user.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -8,7 +8,8 @@ use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DescribeAclsRequest, DescribeAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use tracing::info;
@@ -86,9 +87,30 @@ impl State {
         ]);
     }
 
+    /// Denies truemirror all operations on a topic, so that it can neither list nor fetch the topic.
+    pub(crate) fn hide(&mut self, topic: &str) {
+        self.acls.insert(AclRule {
+            resource_type: ResourceType::Topic,
+            resource_name: topic.into(),
+            pattern_type: PatternType::Literal,
+            principal: TRUEMIRROR.into(),
+            host: "*".into(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        });
+    }
+
+    pub(super) fn is_hidden(&self, topic: &str) -> bool {
+        self.denies(Operation::All, topic, TRUEMIRROR)
+    }
+
     pub(crate) fn denies_write(&self, topic: &str, principal: &str) -> bool {
+        self.denies(Operation::Write, topic, principal)
+    }
+
+    fn denies(&self, operation: Operation, topic: &str, principal: &str) -> bool {
         self.acls.iter().any(|rule| {
-            (rule.permission, rule.operation) == (Permission::Deny, Operation::Write)
+            (rule.permission, rule.operation) == (Permission::Deny, operation)
                 && [principal, "User:*"].contains(&&*rule.principal)
                 && rule.is_about_topic(topic)
         })
@@ -129,6 +151,14 @@ impl State {
         DescribeAclsResponse::default()
             .with_error_code(self.acl_error_code())
             .with_resources(resources.collect())
+    }
+
+    /// The cluster has no SCRAM user.
+    pub(super) fn describe_scram_users(
+        &self,
+        _: DescribeUserScramCredentialsRequest,
+    ) -> DescribeUserScramCredentialsResponse {
+        DescribeUserScramCredentialsResponse::default()
     }
 
     pub(super) fn create_acls(&mut self, request: CreateAclsRequest) -> CreateAclsResponse {

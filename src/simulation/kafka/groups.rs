@@ -336,6 +336,7 @@ impl State {
             DescribedGroup::default()
                 .with_group_id(id)
                 .with_group_state(group.map_or("Dead", Group::state).into())
+                .with_protocol_type(group.map_or("", |_| "consumer").into())
                 .with_members(members.collect())
                 .with_authorized_operations(ALL_RIGHTS)
         });

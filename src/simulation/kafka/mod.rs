@@ -319,6 +319,7 @@ requests! {
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
         admin::DescribeAclsRequest => describe_acls,
+        admin::DescribeUserScramCredentialsRequest => describe_scram_users,
         log_dirs::DescribeLogDirsRequest => describe_log_dirs,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,

@@ -112,6 +112,10 @@ impl State {
         index: i32,
         epoch: LeaderEpoch,
     ) -> Result<&mut Log, ErrorCode> {
+        if self.is_hidden(topic) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+
         let partition = self.partition(topic, index)?;
         if epoch != LeaderEpoch::NONE && epoch < partition.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)

@@ -151,11 +151,17 @@ impl State {
     pub(super) fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
         let names: Vec<TopicName> = match request.topics {
             Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
-            None => self.topics.keys().map(|name| text(name)).collect(),
+            None => {
+                let visible = self.topics.keys().filter(|name| !self.is_hidden(name));
+                visible.map(|name| text(name)).collect()
+            }
         };
 
         let topics = names.into_iter().map(|name| {
             let shown = MetadataResponseTopic::default().with_name(Some(name.clone()));
+            if self.is_hidden(&name) {
+                return shown.with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
+            }
             let Some(topic) = self.topics.get(name.as_str()) else {
                 return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
             };

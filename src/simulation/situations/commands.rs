@@ -1,0 +1,58 @@
+//! Runs a command line on the simulated machine, and returns what an operator would see.
+
+use truemirror_cli::call::{call, exit_code_of};
+use truemirror_cli::program::{findings_text, plan_text};
+use truemirror_cli::{Command, CommandLine, exit};
+use truemirror_config::Config;
+use truemirror_host::simulated::Output;
+use truemirror_preflight::check::{Sites, check};
+use truemirror_preflight::plan::plan;
+
+#[derive(Debug)]
+pub(super) struct Printed {
+    pub(super) exit_code: u8,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
+}
+
+impl Printed {
+    fn report(text: String, has_failed: bool) -> Self {
+        Self {
+            exit_code: exit::of_success(!has_failed),
+            stdout: text + "\n",
+            stderr: String::new(),
+        }
+    }
+}
+
+/// `arguments` begins with the name of the command.
+pub(super) async fn run(arguments: &[&str]) -> Printed {
+    let line = CommandLine::read(["truemirror"].iter().chain(arguments).copied());
+    let line = line.unwrap_or_else(|error| panic!("{arguments:?}: {error}"));
+    let site = line.site().map(str::to_owned);
+
+    match line.command {
+        Command::Check(args) => {
+            let file = &args.config.config;
+            let config = Config::load(file, site.as_deref()).unwrap();
+            let findings = check(&Sites::load(config, file).unwrap(), &args.grants).await;
+            Printed::report(findings_text(&findings, &args), findings.report.failed())
+        }
+        Command::Plan(args) => {
+            let config = Config::load(&args.config.config, site.as_deref()).unwrap();
+            let plan = plan(&config, args.mirror.as_deref()).await.unwrap();
+            Printed::report(plan_text(&plan, &config, &args), plan.failed())
+        }
+        command => {
+            let (exit_code, error) = match call(command, arguments[0]).await {
+                Ok(exit_code) => (exit_code, String::new()),
+                Err(error) => (exit_code_of(&error), format!("{error}\n")),
+            };
+            Printed {
+                exit_code,
+                stdout: Output::Stdout.take(),
+                stderr: Output::Stderr.take() + &error,
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Stores what `check`, `plan`, `status` and the dry runs print in a table of situations, so that a
+//! changed message is a diff to review. Must not judge an output: the journeys do.
+//!
+//! `outputs/NAME.txt` has the text of a situation, and `outputs/NAME.json.txt` has its JSON.
+//! `UPDATE_GENERATED=1 tests/run situations::` rewrites these files.
+
+#![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
+
+mod commands;
+mod stage;
+mod table;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use truemirror_host::simulated;
+
+use self::stage::Stage;
+use crate::seeds;
+
+const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
+
+/// Makes a test of each function of [`table`].
+macro_rules! situations {
+    ($($name:ident,)*) => {
+        const NAMES: &[&str] = &[$(stringify!($name),)*];
+
+        $(#[test]
+        fn $name() {
+            assert_stored_outputs(stringify!($name), table::$name);
+        })*
+    };
+}
+
+situations! {
+    pair_before_its_first_start,
+    healthy_pair,
+    pair_without_processes,
+    pair_with_topics_on_both_clusters,
+    pair_with_a_write_on_the_standby,
+    pair_after_a_repair,
+    conflict,
+    silent_active_cluster,
+    silent_standby,
+    unreadable_state_topic,
+    lost_state_topic,
+    healthy_mirror,
+    paused_topic,
+    two_mirrors_into_one_destination,
+    loop_of_two_mirrors,
+    topic_prefix,
+    hidden_topic,
+}
+
+fn assert_stored_outputs(situation: &str, arrange: impl AsyncFnOnce(&mut Stage)) {
+    let playing = Box::pin(async {
+        simulated::start();
+        let mut stage = Stage::new();
+        arrange(&mut stage).await;
+        stage.into_transcripts()
+    });
+    let transcripts = seeds::run(0, playing).unwrap();
+
+    let [text_file, json_file] = files_of(situation);
+    assert_content(&text_file, &transcripts.text);
+    assert_content(&json_file, &transcripts.json);
+}
+
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("situations/outputs")
+}
+
+fn files_of(situation: &str) -> [PathBuf; 2] {
+    ["txt", "json.txt"].map(|extension| directory().join(format!("{situation}.{extension}")))
+}
+
+fn assert_content(file: &Path, printed: &str) {
+    if std::env::var_os("UPDATE_GENERATED").is_some() {
+        fs::write(file, printed).unwrap();
+    }
+
+    let stored = fs::read_to_string(file).unwrap_or_default();
+    let lines = stored.lines().zip(printed.lines());
+    let equal_lines = lines.take_while(|(left, right)| left == right).count();
+    assert!(
+        stored == printed,
+        "{}:{} differs from the output\n  stored:  {}\n  printed: {}\n\
+         If the change is intended, run {REWRITE} and review the diff.",
+        file.display(),
+        equal_lines + 1,
+        stored.lines().nth(equal_lines).unwrap_or_default(),
+        printed.lines().nth(equal_lines).unwrap_or_default(),
+    );
+}
+
+#[test]
+fn each_stored_output_belongs_to_a_situation() {
+    let expected: BTreeSet<_> = NAMES.iter().copied().flat_map(files_of).collect();
+    for entry in fs::read_dir(directory()).unwrap() {
+        let file = entry.unwrap().path();
+        assert!(expected.contains(&file), "delete {}", file.display());
+    }
+}

@@ -1,0 +1,186 @@
+//! The clusters, configuration files and processes of a situation, and the transcripts of its
+//! commands. Must not know a situation.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use regex::Regex;
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use truemirror_app::Daemon;
+use truemirror_config::Config;
+use truemirror_domain::types::{Codec, TopicPartition};
+use truemirror_metrics::Metrics;
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::records::Record;
+
+use super::commands::{self, Printed};
+use crate::kafka::{Commit, Configs, Kafka};
+
+/// Each step of a situation begins at a multiple of this time. So a step that becomes faster or
+/// slower does not change the times that later commands print.
+const STEP: Duration = Duration::from_secs(60);
+
+/// Where a process or a command runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Host {
+    pub(super) file: &'static str,
+    /// The value of `--site`, for the configuration file of a pair.
+    pub(super) site: Option<&'static str>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Transcripts {
+    pub(super) text: String,
+    pub(super) json: String,
+}
+
+pub(super) struct Stage {
+    pub(super) east: Kafka,
+    pub(super) west: Kafka,
+    directory: TempDir,
+    /// Dropping a process kills it.
+    processes: BTreeMap<Host, JoinSet<()>>,
+    step_began: Instant,
+    transcripts: Transcripts,
+}
+
+impl Stage {
+    /// `east` has the topics `orders` and `invoices`, and the group `billing`. `west` is empty.
+    pub(super) fn new() -> Self {
+        let east = Kafka::new("east", 9_092, 1);
+        let west = Kafka::new("west", 9_093, 1);
+        for cluster in [&east, &west] {
+            cluster.state().add_authorizer();
+        }
+
+        east.state().create_topic("orders", 2, Configs::new());
+        east.state().create_topic("invoices", 1, Configs::new());
+        produce(&east, "orders", 100);
+        produce(&east, "invoices", 40);
+        let commit = Commit {
+            offset: 40,
+            ..Commit::default()
+        };
+        east.state().group("billing").offsets = [(TopicPartition::new("orders", 0), commit)].into();
+
+        Self {
+            east,
+            west,
+            directory: tempfile::tempdir().unwrap(),
+            processes: BTreeMap::new(),
+            step_began: Instant::now(),
+            transcripts: Transcripts::default(),
+        }
+    }
+
+    pub(super) fn into_transcripts(self) -> Transcripts {
+        self.transcripts
+    }
+
+    fn path_of(&self, host: Host) -> String {
+        self.directory.path().join(host.file).display().to_string()
+    }
+
+    pub(super) fn configure(&self, host: Host, text: &str) {
+        std::fs::write(self.path_of(host), text).unwrap();
+    }
+
+    pub(super) async fn start(&mut self, host: Host) {
+        let config = Config::load(self.path_of(host).as_ref(), host.site);
+        let config = config.unwrap_or_else(|errors| panic!("{errors}"));
+        self.processes.entry(host).or_default().spawn(async move {
+            let metrics = Metrics::new("0").unwrap();
+            let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
+            let ended = daemon.parts.join_next().await;
+            panic!("the process of {host:?} has ended: {ended:?}");
+        });
+        self.settle().await;
+    }
+
+    pub(super) async fn kill(&mut self, host: Host) {
+        self.processes.remove(&host).unwrap();
+        self.settle().await;
+    }
+
+    /// Gives the processes at least one whole step of simulated time to react.
+    pub(super) async fn settle(&mut self) {
+        self.next_step().await;
+        self.next_step().await;
+    }
+
+    async fn next_step(&mut self) {
+        while self.step_began <= Instant::now() {
+            self.step_began += STEP;
+        }
+        sleep_until(self.step_began).await;
+    }
+
+    /// Runs a command that brings the situation about. Its output is not stored.
+    pub(super) async fn operate(&mut self, host: Host, command: &str) {
+        let printed = self.run(host, command).await;
+        assert_eq!(printed.exit_code, 0, "{command}: {printed:?}");
+        self.settle().await;
+    }
+
+    /// Stores the text of a command.
+    pub(super) async fn record(&mut self, host: Host, command: &str) {
+        let entry = self.transcribe(host, command).await;
+        self.transcripts.text += &entry;
+    }
+
+    /// Stores the text and the JSON of a command.
+    pub(super) async fn record_with_json(&mut self, host: Host, command: &str) {
+        self.record(host, command).await;
+        let entry = self.transcribe(host, &format!("{command} --json")).await;
+        self.transcripts.json += &entry;
+    }
+
+    async fn run(&self, host: Host, command: &str) -> Printed {
+        commands::run(&arguments(command, &self.path_of(host), host.site)).await
+    }
+
+    async fn transcribe(&mut self, host: Host, command: &str) -> String {
+        let printed = self.run(host, command).await;
+        self.next_step().await;
+
+        let line = arguments(command, host.file, host.site).join(" ");
+        let mut entry = format!("$ truemirror {line}\n{}", printed.stdout);
+        if !printed.stderr.is_empty() {
+            entry += &format!("[standard error]\n{}", printed.stderr);
+        }
+        entry += &format!("[exit code {}]\n\n", printed.exit_code);
+
+        // The directory and the host name are those of the real machine.
+        let host_name = Regex::new(r#""host_name": "[^"]*""#).unwrap();
+        let entry = host_name.replace_all(&entry, r#""host_name": "HOST""#);
+        entry.replace(&self.path_of(host), host.file)
+    }
+}
+
+fn arguments<'a>(command: &'a str, file: &'a str, site: Option<&'a str>) -> Vec<&'a str> {
+    let mut arguments: Vec<&str> = command.split(' ').collect();
+    arguments.extend(["--config", file]);
+    if let Some(site) = site {
+        arguments.extend(["--site", site]);
+    }
+    arguments
+}
+
+/// Appends a batch to partition 0. Records of different clusters are never equal.
+pub(super) fn produce(cluster: &Kafka, topic: &str, count: i64) {
+    cluster.change(|state| {
+        let record = |offset| Record {
+            offset,
+            timestamp: state.now_ms(),
+            key: Some(format!("key {offset}").into()),
+            value: Some(format!("written on {}", state.name).into()),
+            headers: Vec::new(),
+        };
+        let records: Vec<Record> = (0..count).map(record).collect();
+
+        let batch = encode_batch(&records, 0, &BatchOptions::plain(Codec::None)).unwrap();
+        state.partition(topic, 0).unwrap().log.append(&batch);
+    });
+}
