@@ -9,28 +9,26 @@ permissions:
   contents: read
 
 jobs:
+  full:
+    uses: ./.github/workflows/full.yml
+
   nightly:
     strategy:
       fail-fast: false
       matrix:
         command:
-          - tests/run full
           - TRUEMIRROR_JOURNEYS=6667 TRUEMIRROR_SCHEDULES=100000 cargo simulate
           - tests/deploy/tool deny --locked check advisories
     runs-on: ubuntu-24.04
     timeout-minutes: 330
-    # As root on Debian, tests/run installs the missing packages itself.
-    container:
-      image: rust:1.95.0-bookworm
-      # The tests kill processes, which need a reaper. Chromium needs shared memory. Some tests need mounts and network namespaces.
-      options: --init --privileged --shm-size 1g
+    container: rust:1.95.0-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - name: Let root use the clone of the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The tests install Helm, Docker Compose and cargo-deny with it.
+      # tests/deploy/tool installs cargo-deny with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -30,6 +30,10 @@ jobs:
     needs: chart
     uses: ./.github/workflows/ci.yml
 
+  full:
+    needs: chart
+    uses: ./.github/workflows/full.yml
+
   packages:
     needs: chart
     strategy:
@@ -70,7 +74,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [tests, packages, image]
+    needs: [tests, full, packages, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     concurrency: publish-${{ github.ref }}
