@@ -308,7 +308,9 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
     for verdict in verdicts {
         let mirror = &verdict.mirror;
         for finding in &verdict.findings {
-            if !CODES.into_iter().any(|code| finding.is(code)) {
+            // Such a finding only repeats that the source is unreachable, which the log has already.
+            let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
+            if awaits_source || !CODES.into_iter().any(|code| finding.is(code)) {
                 continue;
             }
 
