@@ -505,14 +505,14 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     let text = text.set("mirror.name", "zest");
     let mut case = Case::configured(pair, &topic, &text);
     wait_mirrored(&mut case.daemon, &topic, 0).await;
-    let second = another_mirror("test", &source.bootstrap(), &[&topic]);
-    reload(&case.daemon, |file| format!("{file}{second}")).await;
+
+    // The waits of a case look at the first mirror of the file.
+    let added = another_mirror("test", &source.bootstrap(), &[&topic]);
+    reload(&case.daemon, |file| format!("{added}{file}")).await;
     case.fails("mirrors this topic; exclude it").await;
 
-    reload(&case.daemon, |file| {
-        file.set_list("mirror.topics.exclude", &[&topic])
-    })
-    .await;
+    let excluding = text.set_list("mirror.topics.exclude", &[&topic]);
+    reload(&case.daemon, |_| format!("{added}{excluding}")).await;
     case.fails("has stopped this topic").await;
     case.paste("start").await;
     case.mirrors().await;
