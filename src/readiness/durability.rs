@@ -9,13 +9,15 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::replication::replication_factor_of;
-use truemirror_kafka::cluster::tools::quoted;
 
 use crate::verdict::{Finding, Severity};
 use crate::view::MirrorView;
 use crate::words::{for_command, in_words};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Kafka's tool reads a reassignment only from a file.
+const PLAN_FILE: &str = "reassignment.json";
 
 /// The most partitions of one reassignment. The next verdict has the command for further ones.
 const REASSIGNED_AT_ONCE: usize = 50;
@@ -57,7 +59,15 @@ impl MirrorView<'_> {
 
         let destination = self.destination.name;
         let remedy = match self.reassignment(&lower) {
-            Some(command) => format!("add replicas on {destination}: {command}"),
+            Some(plan) => {
+                let tools = self.destination.cluster.tools();
+                let tool = tools.command("kafka-reassign-partitions.sh");
+                format!(
+                    "to add replicas on {destination}, save this plan as {PLAN_FILE}:\n\
+                     {plan}\n\
+                     then run: {tool} --execute --reassignment-json-file {PLAN_FILE}"
+                )
+            }
             None => format!(
                 "{destination} has no further running broker; start more brokers, and this note \
                  then has the command that adds the replicas"
@@ -131,7 +141,7 @@ impl MirrorView<'_> {
         ))
     }
 
-    /// The command that adds replicas to the first partitions that can get any.
+    /// The plan that adds replicas to the first partitions that can get any.
     fn reassignment(&self, factors: &Numbers) -> Option<String> {
         let brokers: Vec<BrokerId> = self
             .destination
@@ -158,15 +168,7 @@ impl MirrorView<'_> {
             return None;
         }
 
-        let plan = quoted(&json!({"version": 1, "partitions": partitions}).to_string());
-        let tool = self
-            .destination
-            .cluster
-            .tools()
-            .command("kafka-reassign-partitions.sh");
-        Some(format!(
-            "echo {plan} | {tool} --execute --reassignment-json-file /dev/stdin"
-        ))
+        Some(json!({"version": 1, "partitions": partitions}).to_string())
     }
 }
 

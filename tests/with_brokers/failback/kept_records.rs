@@ -348,9 +348,12 @@ mod long {
 
         let mut daemon = start(source, destination, &[&topic]);
         let status = wait_for_words(&mut daemon, "kafka-reassign-partitions.sh").await;
-        let (_, rest) = status.split_once("echo ").unwrap();
-        let command = format!("echo {}", rest.lines().next().unwrap());
-        paste(&command, destination, &[]).await;
+        let line_from = |beginning: &str| {
+            let rest = &status[status.find(beginning).unwrap()..];
+            rest.lines().next().unwrap().to_owned()
+        };
+        let plan = ("reassignment.json".to_owned(), line_from("{"));
+        paste(&line_from("kafka-reassign"), destination, &[plan]).await;
 
         poll_until("three replicas are in sync", async || {
             let partitions = destination.partitions(&topic).await?;
