@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use kafka_protocol::messages::AlterShareGroupOffsetsRequest;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -13,7 +14,7 @@ use truemirror_domain::groups::shares::ShareState;
 use truemirror_domain::types::{TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::share_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribedShareTopic, RequestedShareGroup,
+    DescribeShareGroupOffsetsRequest, DescribedShareGroup, DescribedShareTopic, RequestedShareGroup,
 };
 use truemirror_wire::error_code::ErrorCode;
 
@@ -66,34 +67,51 @@ pub(super) fn as_commits<T>(
     groups.collect()
 }
 
-/// Asks the coordinator of these share groups for their states, in as many requests as necessary.
+/// Asks the coordinator of these share groups for their states.
 pub(super) async fn describe_shares(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, ShareStates>, RequestError> {
     let mut by_group = BTreeMap::new();
-    for groups in groups.chunks(GROUPS_AT_ONCE) {
-        let request = request_for_all_topics(groups);
-        for group in connection.call(&request, timeout).await?.groups {
-            let states = match group.error_code {
-                ErrorCode::NONE => states_in(group.topics),
-                ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
-                code => Err(code),
-            };
-            by_group.insert(group.group_id, states);
-        }
+    for group in describe_all_topics(connection, groups, timeout).await? {
+        let states = match group.error_code {
+            ErrorCode::NONE => states_in(group.topics),
+            ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
+            code => Err(code),
+        };
+        by_group.insert(group.group_id, states);
     }
     Ok(by_group)
 }
 
-fn request_for_all_topics(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
-    let requested = groups.iter().map(|group| RequestedShareGroup {
+/// Each group has a request of its own. Kafka 4.4 often takes 2 s for a request with several
+/// groups, and milliseconds for a single group.
+async fn describe_all_topics(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<DescribedShareGroup>, RequestError> {
+    let mut described = Vec::new();
+    for groups in groups.chunks(GROUPS_AT_ONCE) {
+        let requests: Vec<_> = groups.iter().map(request_for_all_topics).collect();
+        let calls = requests
+            .iter()
+            .map(|request| connection.call(request, timeout));
+        for response in try_join_all(calls).await? {
+            described.extend(response.groups);
+        }
+    }
+    Ok(described)
+}
+
+fn request_for_all_topics(group: &Arc<str>) -> DescribeShareGroupOffsetsRequest {
+    let requested = RequestedShareGroup {
         group_id: Arc::clone(group),
         topics: None,
-    });
+    };
     DescribeShareGroupOffsetsRequest {
-        groups: requested.collect(),
+        groups: vec![requested],
     }
 }
 
@@ -104,8 +122,7 @@ pub async fn share_group_topics(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Option<Vec<Arc<str>>>, RequestError> {
-    let request = request_for_all_topics(groups);
-    let groups = connection.call(&request, timeout).await?.groups;
+    let groups = describe_all_topics(connection, groups, timeout).await?;
 
     let mut codes = groups.iter().map(|group| group.error_code);
     if codes.any(is_retriable_group_error) {
