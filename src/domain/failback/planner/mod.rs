@@ -240,9 +240,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         is_source_active: topics
             .iter()
             .any(|topic| topic.in_use() == Direction::Source),
-        is_destination_active: topics
-            .iter()
-            .any(|topic| matches!(topic.in_use(), Direction::Destination | Direction::Conflict)),
+        is_destination_active: topics.iter().any(Topic::may_be_used_at_destination),
         has_unrecorded_command: topics
             .iter()
             .any(|topic| topic.of_unrecorded_command_for_all() == Direction::Source),
@@ -252,7 +250,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         link: snapshot.link,
         new_topics: pair.new_direction,
         topics: BTreeMap::new(),
-        updates: Vec::from_iter(pair.update()),
+        updates: Vec::from_iter(pair.update(&topics)),
     };
     for (name, topic) in snapshot.topics.keys().zip(&topics) {
         plan.topics.insert(Arc::clone(name), topic.plan(&pair));
@@ -347,9 +345,19 @@ fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
 
 impl Pair<'_> {
     /// The standby of new topics records that it is one.
-    fn update(&self) -> Option<Update> {
+    fn update(&self, topics: &[Topic<'_>]) -> Option<Update> {
         let positions = &self.new_topics;
         if self.snapshot.link == Link::Unreadable || self.new_direction != Direction::Source {
+            return None;
+        }
+
+        // A listing that is older than a topic lacks it, just as it lacks a deleted one. So all
+        // topics only seem to have moved while the pair still copies such a topic.
+        let is_unlisted_original =
+            |topic: &Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
+        if positions.direction() == Direction::Destination
+            && topics.iter().any(is_unlisted_original)
+        {
             return None;
         }
 
@@ -407,6 +415,18 @@ impl<'s> Topic<'s> {
             Direction::Destination if self.facts.destination.log == Log::Absent => Direction::Open,
             direction => direction,
         }
+    }
+
+    /// A topic without a direction also counts, if it has records at the destination or exists only
+    /// there. The loss of a state topic leaves such topics on the active cluster.
+    fn may_be_used_at_destination(&self) -> bool {
+        if self.recorded != Direction::Open {
+            return matches!(self.in_use(), Direction::Destination | Direction::Conflict);
+        }
+
+        let destination = self.facts.destination.log;
+        let is_only_there = destination.id().is_some() && self.facts.source.log == Log::Absent;
+        self.facts.is_selected && (is_only_there || destination.is_written() == Some(true))
     }
 
     /// The side of a stop of all topics that has no record of its command, and that no later
@@ -594,11 +614,7 @@ impl<'s> Topic<'s> {
             // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor
             // records of clients.
             Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
-                return match destination.is_written() {
-                    Some(false) => Act::Copy,
-                    Some(true) => Act::Wait(WaitCause::Undecided),
-                    None => Act::Wait(WaitCause::LogUnread),
-                };
+                return self.copy_unless_written();
             }
             Phase::Adding | Phase::New | Phase::LeftToClients | Phase::Stopped => {}
         }
@@ -636,17 +652,27 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act while the pair copies from another cluster. Only a command at this site keeps the
-    /// mirror from a topic.
+    /// The act while the pair copies from another cluster. A command at this site keeps the mirror
+    /// from a topic. So do records at the destination, because this site may have lost its command.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(WaitCause::Undecided)
         } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
             Act::Wait(WaitCause::ActiveHere)
         } else if pair.new_direction == Direction::Source {
-            Act::Copy
+            self.copy_unless_written()
         } else {
             self.as_new_topic(pair)
+        }
+    }
+
+    /// The act of a copy that begins without a claim. Records at the destination are those of
+    /// clients.
+    fn copy_unless_written(&self) -> Act {
+        match self.facts.destination.log.is_written() {
+            Some(false) => Act::Copy,
+            Some(true) => Act::Wait(WaitCause::Undecided),
+            None => Act::Wait(WaitCause::LogUnread),
         }
     }
 

@@ -181,7 +181,8 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
             both,
             Wait(ActiveHere),
         ),
-        (OtherCluster, None, None, both, Act::Copy),
+        (OtherCluster, None, None, only_source, Act::Copy),
+        (OtherCluster, None, None, both, Wait(Undecided)),
     ];
     for (row, (link, ours, theirs, [source, destination], wanted)) in rows.into_iter().enumerate() {
         let topic = with_logs(facts(ours.cloned(), theirs.cloned()), source, destination);
@@ -571,6 +572,15 @@ fn new_topics_follow_topics_that_have_all_moved_by_name() {
 }
 
 #[test]
+fn a_listing_that_is_older_than_a_topic_records_no_move_of_all_topics() {
+    let unlisted = with_logs(facts(None, Some(copying(1))), Log::Absent, Log::Absent);
+    let planned = begun_at_destination(vec![("moved", switched_to_source()), ("stays", unlisted)]);
+
+    let mut scopes = planned.updates.iter().map(|update| &update.scope);
+    assert!(!scopes.any(|scope| *scope == Scope::NewTopics));
+}
+
+#[test]
 fn a_default_sets_no_fence_while_both_clusters_have_active_topics() {
     let fence_beside = |other: TopicFacts| {
         let planned = plan(&Snapshot {
@@ -589,10 +599,14 @@ fn a_default_sets_no_fence_while_both_clusters_have_active_topics() {
     };
 
     assert_eq!(fence_beside(facts(Some(copying(1)), None)), None);
-    assert_eq!(
-        fence_beside(facts(Some(stopped_here(1)), None)),
-        Some(NoStandby::NoCommand)
-    );
+    assert_eq!(fence_beside(declared_on_both()), None);
+
+    let switched = facts(Some(stopped_here(1)), None);
+    let written_on_both = facts(None, None);
+    let only_at_destination = with_logs(facts(None, None), Log::Absent, log(DESTINATION, false));
+    for other in [switched, written_on_both, only_at_destination] {
+        assert_eq!(fence_beside(other), Some(NoStandby::NoCommand));
+    }
 }
 
 #[test]
