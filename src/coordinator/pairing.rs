@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use truemirror_config::{Config, Mirror, TopicFilter};
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
@@ -40,6 +40,9 @@ use super::upstream::Upstream;
 
 /// The time limit for a fact about the source. A command waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between two attempts to read the state topic of the source.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A mirror that has a pair, with all that it needs to take a snapshot of both sites.
 #[derive(Debug)]
@@ -544,7 +547,7 @@ impl Pairing {
     /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot
     /// be read.
     pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
-        let is_read = self.read_to_end().await;
+        let is_read = self.read_to_end_with_retries().await;
         let plan = plan(&self.snapshot_with(&self.last_listings(), &topics));
         topics.retain(|topic| {
             plan.topics
@@ -585,6 +588,18 @@ impl Pairing {
                 && self.link() == Link::NeverRan;
         }
         self.upstream.read_to_end(&self.source, TIMEOUT).await
+    }
+
+    /// For an operator's command, which can come before this process has noticed that the source is
+    /// back.
+    #[truemirror_host::boxed]
+    pub async fn read_to_end_with_retries(&self) -> bool {
+        let reading = async {
+            while !self.read_to_end().await {
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        timeout(TIMEOUT, reading).await.is_ok()
     }
 }
 

@@ -3,9 +3,7 @@
 
 use std::slice::from_ref;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
 use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::WaitCause;
@@ -19,10 +17,6 @@ use truemirror_wire::switch_record::SwitchResult;
 use super::call_error::CallError;
 use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
-
-/// How long a switch tries to read the state topic of the source, and the pause between two tries.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
-const READ_PAUSE: Duration = Duration::from_millis(200);
 
 impl MirrorService {
     pub(super) async fn switch(
@@ -134,12 +128,7 @@ impl MirrorService {
 /// Reads the commands of the other site, which may have taken over since the last view. That view
 /// counts only if the source stays silent: a repeated command must learn that its switch is done.
 async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
-    let reading = async {
-        while !pairing.read_to_end().await {
-            sleep(READ_PAUSE).await;
-        }
-    };
-    if timeout(READ_TIMEOUT, reading).await.is_ok() {
+    if pairing.read_to_end_with_retries().await {
         return Ok(());
     }
 
