@@ -1,6 +1,7 @@
 //! The ways into a stop or a switch, and their guards. Must not judge readiness: the verdict does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::shard::Refusal;
 use truemirror_readiness::{Finding, SwitchVerdict};
@@ -15,6 +16,9 @@ use truemirror_wire::switch_record::SwitchOptionsFields;
 use super::call_error::{CallError, topic_response};
 use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
+
+/// How long a call for the results of stops waits for the state topic. The command repeats it.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MirrorService {
     /// Handles StopMirrorTopics at the coordinator of the mirror. A switch by this call has no
@@ -152,8 +156,20 @@ impl MirrorService {
         Ok(AbandonSourceResponse::default())
     }
 
-    pub(super) fn stops(&self, mirror: &Arc<str>) -> Result<DescribeStopsResponse, CallError> {
+    pub(super) async fn stops(
+        &self,
+        mirror: &Arc<str>,
+    ) -> Result<DescribeStopsResponse, CallError> {
         self.check_mirror_exists(mirror)?;
+
+        // An outdated view can still have the result of an earlier stop, with a lower loss.
+        if !self.states.read_to_end(READ_TIMEOUT).await {
+            let message = "the process has not read the newest records of the state topic yet";
+            return Err(CallError::new(
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                message,
+            ));
+        }
 
         let notes = self.states.model().stop_notes(mirror).into_iter();
         let topics = notes.map(|(topic_name, note)| DescribedStop {

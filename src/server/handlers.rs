@@ -77,7 +77,7 @@ impl Service for MirrorService {
     }
 
     async fn describe_stops(&self, request: DescribeStopsRequest) -> DescribeStopsResponse {
-        let response = self.stops(&request.mirror_name);
+        let response = self.stops(&request.mirror_name).await;
         response.unwrap_or_else(CallError::into_response)
     }
 

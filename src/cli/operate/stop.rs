@@ -353,6 +353,9 @@ impl TopicCommand<'_> {
             }
             results = Results::request(self.server, self.mirror, topics).await;
             results.expect(&stopping.ended_copies);
+            if clusters.is_other_site_silent() {
+                results.distrust_earlier(&stopping.ended_copies);
+            }
             self.output.say(&results.summary(clusters))?;
             eprint(&results.warnings(names))?;
         }

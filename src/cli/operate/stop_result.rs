@@ -35,6 +35,8 @@ pub(super) struct Results {
     topics: BTreeMap<Arc<str>, StopResult>,
     /// Why the result of some topics is missing, although they must have one.
     error: Option<String>,
+    /// See [`Self::distrust_earlier`].
+    may_be_outdated: bool,
 }
 
 /// One partition with its name.
@@ -116,10 +118,17 @@ impl Results {
         Ok(Some(results))
     }
 
+    /// For a pair whose other site is unreachable. That site may have taken over since an earlier
+    /// failover, so only the results of the copies that this command has `ended` bound the loss.
+    pub(super) fn distrust_earlier(&mut self, ended: &[Arc<str>]) {
+        let ended: BTreeSet<_> = ended.iter().collect();
+        self.may_be_outdated = self.topics.keys().any(|topic| !ended.contains(topic));
+    }
+
     fn failed(error: String) -> Self {
         Self {
-            topics: BTreeMap::new(),
             error: Some(error),
+            ..Self::default()
         }
     }
 
@@ -135,7 +144,7 @@ impl Results {
     }
 
     fn loss(&self) -> Loss {
-        let is_incomplete = self.error.is_some() || self.topics.is_empty();
+        let is_incomplete = self.error.is_some() || self.topics.is_empty() || self.may_be_outdated;
         let unreported = is_incomplete.then(|| Loss::unknown(Unknown::Unreported));
         let losses = self.topics.values().map(StopResult::loss);
         losses.chain(unreported).sum()
@@ -358,7 +367,7 @@ mod tests {
         };
         Results {
             topics: [("orders".into(), result)].into(),
-            error: None,
+            ..Results::default()
         }
     }
 
@@ -408,6 +417,15 @@ mod tests {
             dead.warnings(NAMES)
                 .starts_with("WARNING: eu does not answer")
         );
+    }
+
+    #[test]
+    fn the_result_of_an_earlier_failover_is_no_bound_while_the_other_site_is_unreachable() {
+        for (ended, most_records) in [(vec!["orders".into()], Some(40)), (Vec::new(), None)] {
+            let mut results = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
+            results.distrust_earlier(&ended);
+            assert_eq!(results.loss().records().most, most_records);
+        }
     }
 
     #[test]
