@@ -9,6 +9,7 @@ use truemirror_domain::failback::history::{Author, AuthoredTurn, History};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
@@ -64,7 +65,8 @@ impl Earlier<'_> {
     }
 
     /// By partition: the offset below which the source has never had records as the active cluster.
-    /// It began as a late copy, or has lost its first records as a standby.
+    /// It began as a late copy, or has lost its first records as a standby. The offset is
+    /// `i64::MAX` if nobody knows.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,
@@ -72,14 +74,20 @@ impl Earlier<'_> {
         ids: BySide<TopicId>,
         partitions: i32,
     ) -> OffsetsByPartition {
+        let without_note = if self.is_direction_chosen(topic) {
+            i64::MAX
+        } else {
+            0
+        };
+
         let began_at = |index| {
             let name = TopicPartition::of(topic, index);
             let noted_here = self.here.first_offset(&name, ids.reversed());
             let Some((there, _)) = self.there else {
-                return noted_here;
+                return noted_here.max(without_note);
             };
 
-            let active_from = there.active_from(&name, ids.source).unwrap_or(0);
+            let active_from = there.active_from(&name, ids.source).unwrap_or(without_note);
             noted_here
                 .max(there.first_offset(&name, ids.reversed()))
                 .max(active_from)
@@ -87,6 +95,17 @@ impl Earlier<'_> {
         (0..partitions)
             .map(|index| (index, began_at(index)))
             .collect()
+    }
+
+    /// True if an operator has chosen the active cluster of a pair's topic, or still has to. The
+    /// source may then have been a standby without any record of it, as after a lost state topic.
+    #[doc(hidden)]
+    pub fn is_direction_chosen(&self, topic: &Arc<str>) -> bool {
+        let mirror = self.here.mirror(self.mirror);
+        let has_pair = mirror.is_some_and(|mirror| mirror.pair.is_some());
+        let is_unrecorded = self.here.topic(self.mirror, topic).is_none();
+        let choice = self.here.note(&NoteKind::Chosen.of(self.mirror, topic));
+        has_pair && (is_unrecorded || choice.is_some())
     }
 
     /// Brings the `known` common records of a partition up to date with the state topic of the
@@ -264,6 +283,7 @@ impl RecordedTurns {
 #[cfg(test)]
 mod tests {
     use truemirror_domain::shard::{Draft, PartitionWrite, Shard, TopicChange};
+    use truemirror_domain::state_topic::notes::Note;
     use truemirror_domain::state_topic::values::TopicValue;
     use truemirror_domain::types::LeaderEpoch;
 
@@ -289,7 +309,7 @@ mod tests {
         fn write(&mut self, change: impl FnOnce(&mut Draft<'_>)) {
             let mut draft = Draft::new(&self.shard);
             change(&mut draft);
-            for record in draft.into_records() {
+            for record in draft.finish() {
                 self.shard.apply_record(0, record.clone());
                 self.model.apply_records(0, vec![(0, record)], 1, true);
             }
@@ -370,5 +390,38 @@ mod tests {
         at_b.delete("forth");
         assert_eq!(found(&at_a, &at_b, A)[0], (200, Some(Another)));
         assert_eq!(found(&at_a, &at_b, TopicId([3; 16]))[0].0, 0);
+    }
+
+    #[test]
+    fn the_start_of_a_source_is_unexplained_if_an_operator_chooses_the_direction() {
+        let mirror = "m".into();
+        let topic = "t".into();
+        let ids = BySide {
+            source: A,
+            destination: B,
+        };
+        let began_at = |states: &States| {
+            let earlier = Earlier {
+                mirror: &mirror,
+                here: &states.model,
+                there: None,
+            };
+            earlier.source_began_at(&topic, ids, 1)[&0]
+        };
+
+        let mut states = States::new();
+        states.write(|draft| draft.remember_mirror(&mirror, &"cluster".into(), false, 0));
+        assert_eq!(began_at(&states), 0, "without a pair");
+
+        states.write(|draft| draft.name_pair(&mirror, Some("back".into())));
+        assert_eq!(began_at(&states), i64::MAX, "before the choice");
+
+        states.write(|draft| {
+            draft.remember_topic(&mirror, &topic, TopicValue::default());
+        });
+        assert_eq!(began_at(&states), 0, "in a copy that began automatically");
+
+        states.write(|draft| draft.set_note(&mirror, &topic, Note::Chosen));
+        assert_eq!(began_at(&states), i64::MAX, "after the choice");
     }
 }

@@ -105,7 +105,7 @@ impl Destruction {
 /// applications nor its retention have given them up. 0 if the copy has no such record.
 pub fn kept_below(active_from: i64, copy: Range<i64>) -> i64 {
     if copy.start < active_from && !copy.is_empty() {
-        active_from.min(copy.end)
+        active_from
     } else {
         0
     }
@@ -143,6 +143,7 @@ mod tests {
                 false,
             ),
             ("its retention has moved on since", 100, 0..120, 101, true),
+            ("the copy ends below that start", 100, 0..50, 100, false),
             ("the copy is empty", 100, 0..0, 100, true),
         ];
         for (case, active_from, copy, source_start, follows) in cases {

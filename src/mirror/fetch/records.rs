@@ -240,7 +240,8 @@ pub(crate) fn source_log_read(
         return;
     };
 
-    partition.logs_mut().source_start = Some(start);
+    // If the copy keeps its first records, a gap after them is filled like any other hole.
+    partition.logs_mut().source_start = Some(partition.start_for(start));
     if start > offset {
         partition.source_end_listed(end);
         partition.bridge_gap(start, cx, effects);

@@ -148,8 +148,8 @@ impl Partition {
 
     /// Keeps the first records of the copy if the source has lost them as a standby.
     fn keep_own_beginning(&mut self, aligned: &EqualLogs, cx: &Context) {
-        // The fillers of a prefix must go in any case.
-        if aligned.has_no_visible_record {
+        // The fillers of a prefix or a gap must go in any case.
+        if aligned.has_no_visible_record || self.recorded.value().fill_stage == FillStage::Prefix {
             return;
         }
 
@@ -161,8 +161,9 @@ impl Partition {
         // starts now.
         let turn = self.newest_turn(cx);
         let has_turned = turn.fact.is_some() && turn.running().is_none_or(|turn| turn.round > 1);
-        let assumed = (cx.parts.config.pair.is_some() && has_turned)
-            .then_some(aligned.source_log_start_offset);
+        let may_have_been_standby = (cx.parts.config.pair.is_some() && has_turned)
+            || earlier_turns(cx).is_direction_chosen(&self.name.topic);
+        let assumed = may_have_been_standby.then_some(aligned.source_log_start_offset);
 
         if let Some(active_from) = noted.or(assumed) {
             let copy = aligned.destination_log_start_offset..aligned.destination_log_end_offset;

@@ -7,6 +7,7 @@
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
 mod commands;
+mod kept_records;
 mod stage;
 mod table;
 
@@ -16,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use truemirror_host::simulated;
 
-use self::stage::Stage;
+use self::stage::{Stage, Transcripts};
 use crate::seeds;
 
 const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
@@ -53,14 +54,22 @@ situations! {
     hidden_topic,
 }
 
-fn assert_stored_outputs(situation: &str, arrange: impl AsyncFnOnce(&mut Stage)) {
+fn play(arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {
+    // A test that fails shows the logs of its processes.
+    let logger = tracing_subscriber::fmt().with_test_writer().without_time();
+    let _logging = tracing::subscriber::set_default(logger.finish());
+
     let playing = Box::pin(async {
         simulated::start();
         let mut stage = Stage::new();
         arrange(&mut stage).await;
         stage.into_transcripts()
     });
-    let transcripts = seeds::run(0, playing).unwrap();
+    seeds::run(0, playing).unwrap()
+}
+
+fn assert_stored_outputs(situation: &str, arrange: impl AsyncFnOnce(&mut Stage)) {
+    let transcripts = play(arrange);
 
     let [text_file, json_file] = files_of(situation);
     assert_content(&text_file, &transcripts.text);

@@ -5,11 +5,11 @@ use super::stage::{Host, Stage, produce};
 use crate::kafka::{Configs, Kafka};
 
 /// The two sites of a pair.
-const EAST: Host = Host {
+pub(super) const EAST: Host = Host {
     file: "pair.toml",
     site: Some("east"),
 };
-const WEST: Host = Host {
+pub(super) const WEST: Host = Host {
     file: "pair.toml",
     site: Some("west"),
 };
@@ -142,23 +142,22 @@ pub(super) async fn unreadable_state_topic(stage: &mut Stage) {
     record_moves(stage, WEST, "--to west").await;
 }
 
-/// The active cluster loses its state topic, so only the newer topic `invoices` is still copied.
-/// Then this cluster becomes unreachable, and no time bounds the loss in `orders`.
+/// After a failover the active cluster loses its state topic, and the operator starts only
+/// `invoices`. Then this cluster becomes unreachable, and no time bounds the loss in `orders`.
 pub(super) async fn lost_state_topic(stage: &mut Stage) {
-    stage.east.state().delete_topic("invoices");
     start_pair(stage).await;
-    stage.operate(WEST, "switch --to west --yes").await;
-    stage
-        .west
-        .state()
-        .create_topic("invoices", 1, Configs::new());
-    stage.settle().await;
+    lose_east_and_fail_over(stage).await;
 
     stage.kill(WEST).await;
     stage.west.state().delete_topic("__mirror_state");
+    stage.east.start();
     stage.start(WEST).await;
+    stage.start(EAST).await;
     record_reports(stage, EAST).await;
 
+    stage
+        .operate(EAST, "start --mirror west-to-east --topics invoices --yes")
+        .await;
     stage.west.state().is_silent = true;
     stage.kill(WEST).await;
     stage.record_with_json(EAST, "status").await;
@@ -254,7 +253,7 @@ async fn record_mirror(stage: &mut Stage) {
 }
 
 /// Afterwards each cluster has records that the other one does not have.
-async fn lose_east_and_fail_over(stage: &mut Stage) {
+pub(super) async fn lose_east_and_fail_over(stage: &mut Stage) {
     stage.east.kill().await;
     stage.kill(EAST).await;
     produce(&stage.east, "orders", 20);
@@ -263,7 +262,7 @@ async fn lose_east_and_fail_over(stage: &mut Stage) {
     produce(&stage.west, "orders", 5);
 }
 
-async fn start_pair(stage: &mut Stage) {
+pub(super) async fn start_pair(stage: &mut Stage) {
     configure_pair(stage);
     stage.start(WEST).await;
     stage.start(EAST).await;

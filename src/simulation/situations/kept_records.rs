@@ -1,0 +1,78 @@
+//! Situations that only one journey in a thousand reaches: a cluster loses its first records while
+//! it is not active, and the other cluster must not lose them too.
+
+use super::play;
+use super::stage::produce;
+use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
+use crate::kafka::Kafka;
+use crate::kafka::log::Log;
+
+fn orders(cluster: &Kafka) -> Log {
+    cluster.state().partition("orders", 0).unwrap().log.clone()
+}
+
+fn expire_orders(cluster: &Kafka, end: i64) {
+    cluster.change(|state| state.partition("orders", 0).unwrap().log.expire(end));
+}
+
+#[test]
+fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        produce(&stage.west, "orders", 3);
+
+        // west is down while the applications use east, and returns with a log that starts above
+        // the end of the log of east.
+        stage.kill(WEST).await;
+        stage.west.kill().await;
+        stage.east.start();
+        stage.start(EAST).await;
+        stage.operate(EAST, "failover --to east --yes").await;
+        expire_orders(&stage.west, 103);
+        stage.west.start();
+        stage.start(WEST).await;
+
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        produce(&stage.west, "orders", 5);
+
+        stage.east.start();
+        stage.start(EAST).await;
+        stage
+            .operate(EAST, "start --mirror west-to-east --topics orders --yes")
+            .await;
+
+        let copy = orders(&stage.east);
+        assert_eq!(copy.start()..copy.end(), 0..orders(&stage.west).end());
+        assert_eq!(copy.committed().len(), 100 + 5);
+    });
+}
+
+#[test]
+fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
+    play(async |stage| {
+        start_pair(stage).await;
+        lose_east_and_fail_over(stage).await;
+        stage.kill(WEST).await;
+        stage.west.state().delete_topic("__mirror_state");
+
+        expire_orders(&stage.east, 30);
+        stage.east.start();
+        stage.start(WEST).await;
+        stage.start(EAST).await;
+        stage
+            .operate(WEST, "start --mirror east-to-west --topics orders --yes")
+            .await;
+
+        let west = stage.west.state();
+        let mut topics = west.topics.iter();
+        let (_, rescue) = topics
+            .find(|(name, _)| name.starts_with("orders.diverged."))
+            .unwrap();
+        assert_eq!(rescue.partitions[0].log.committed().len(), 30 + 5);
+    });
+}
