@@ -44,7 +44,7 @@ pub use lifecycle::Lifecycle;
 pub use logs::{Logs, SourceEnds};
 pub use progress::{Motion, Progress};
 pub use reading::Reading;
-pub use recorded::{Desired, Recorded, write_state};
+pub use recorded::{Desired, Recorded, write_failed, write_state};
 pub use source_starts::SourceStarts;
 pub use state::{After, Inputs, Next, State};
 pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint};

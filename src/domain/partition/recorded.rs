@@ -141,7 +141,7 @@ impl Recorded {
 }
 
 /// A write of FAILED with the number of attempts; `None` if an operator has to act.
-pub(super) fn write_failed(reason: &str, attempts: Option<u32>) -> PartitionWrite {
+pub fn write_failed(reason: &str, attempts: Option<u32>) -> PartitionWrite {
     let counted = |attempts| i16::try_from(attempts).unwrap_or(i16::MAX);
     PartitionWrite {
         error_message: Some(reason.into()),

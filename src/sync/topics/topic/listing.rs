@@ -6,11 +6,13 @@ use std::sync::Arc;
 use tracing::debug;
 use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
+use truemirror_domain::partition::write_failed;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
     TopicAction, TopicGate, TopicIdentity, belongs_to_its_owner, compare_topic_ids, next_step,
 };
@@ -20,7 +22,7 @@ use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
-use crate::topics::events::{Effect, Effects, Ready, TopicWork};
+use crate::topics::events::{Effect, Effects, Event, Ready, TopicWork};
 
 /// Whether the listed topics are the mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +107,7 @@ impl Topic {
         }
 
         if self.failed_for_good() {
+            effects.extend(self.record_failure(context));
             return ListedIdentity::Other;
         }
         let identity = compare_topic_ids(known, Some(original.topic_id), 0);
@@ -124,6 +127,44 @@ impl Topic {
             return ListedIdentity::Same;
         }
         self.identify_destination(context, copy, effects)
+    }
+
+    /// Records a permanent failure that no owner has recorded since the last round. A process that
+    /// starts after the deletion of a copy takes none of its partitions, and `recover` needs a
+    /// FAILED partition.
+    fn record_failure(&self, context: &Context) -> Option<Effect> {
+        let TopicGate::Failed { reason, .. } = &self.entry.gate else {
+            return None;
+        };
+        if !context.coordinates() || context.desired(&self.name) != DesiredState::Mirroring {
+            return None;
+        }
+
+        let mut writes = Vec::new();
+        for (index, value) in (0..).zip(self.states(context)) {
+            if value.state == PartitionState::Failed || self.entry.is_recovered(index, &value) {
+                return None;
+            }
+
+            // The state epoch keeps this write from undoing a later recovery.
+            let write = PartitionWrite {
+                expected_state_epoch: Some(value.state_epoch),
+                ..write_failed(reason, None)
+            };
+            writes.push((
+                MirrorPartition::new(&context.mirror, &self.name, index),
+                write,
+            ));
+        }
+
+        let states = context.states.clone();
+        let mirror = Arc::clone(&context.mirror);
+        Some(Effect::run(async move {
+            let responses = states.write(&mirror, writes).await;
+            Event::Written {
+                succeeded: responses.iter().all(Result::is_ok),
+            }
+        }))
     }
 
     fn identify_destination(
