@@ -386,7 +386,7 @@ impl MirrorView<'_> {
         }
     }
 
-    /// The task for topics that only the source has, although it is not known to be active.
+    /// The finding for topics that only the source has, and that the pair does not copy.
     async fn start_or_delete(&self, text: String, topics: &[Arc<str>]) -> Finding {
         let start = match self.pairing {
             Some(pairing) => pairing.start_step(self.mirror, for_command(topics)),
@@ -409,7 +409,12 @@ impl MirrorView<'_> {
                 self.command("switch", topics)
             ),
         };
-        deletion.marking(Finding::new(Task, Code::Undecided, text, remedy))
+        // A switch refuses to leave a topic behind that a command has made active on the source.
+        let is_active = topics
+            .iter()
+            .any(|name| self.active_at_source.contains(name));
+        let severity = if is_active { Obstacle } else { Task };
+        deletion.marking(Finding::new(severity, Code::Undecided, text, remedy))
     }
 
     /// The commands that give topics at the source as many partitions as the destination has.

@@ -7,6 +7,7 @@
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
 mod commands;
+mod deleted_copies;
 mod kept_records;
 mod stage;
 mod table;

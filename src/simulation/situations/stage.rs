@@ -87,7 +87,10 @@ impl Stage {
         std::fs::write(self.path_of(host), text).unwrap();
     }
 
+    /// Kills the earlier process of this host, if there is one.
     pub(super) async fn start(&mut self, host: Host) {
+        self.processes.remove(&host);
+        tokio::task::yield_now().await;
         let config = Config::load(self.path_of(host).as_ref(), host.site);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
         self.processes.entry(host).or_default().spawn(async move {
@@ -137,7 +140,7 @@ impl Stage {
         self.transcripts.json += &entry;
     }
 
-    async fn run(&self, host: Host, command: &str) -> Printed {
+    pub(super) async fn run(&self, host: Host, command: &str) -> Printed {
         commands::run(&arguments(command, &self.path_of(host), host.site)).await
     }
 

@@ -286,7 +286,7 @@ async fn start_mirror(stage: &mut Stage, more: &str) {
     stage.start(INTO_WEST).await;
 }
 
-fn configuration(source: &Kafka, destination: &Kafka) -> String {
+pub(super) fn configuration(source: &Kafka, destination: &Kafka) -> String {
     let name = destination.state().name;
     let servers = destination.bootstrap_servers();
     let mirror = mirror_table(source, destination, r#"["orders", "invoices"]"#);

@@ -1,0 +1,65 @@
+//! Situations that only one journey in a thousand reaches: somebody deletes a topic on the standby
+//! while a process is down.
+
+use super::play;
+use super::stage::Host;
+use super::table::{EAST, WEST, configuration, lose_east_and_fail_over, start_pair};
+
+#[test]
+fn a_copy_that_is_deleted_during_the_restart_of_one_process_comes_back() {
+    let hosts = ["first.toml", "second.toml"].map(|file| Host { file, site: None });
+
+    // One process coordinates the mirror, and either one can lead the group.
+    for restarted in hosts {
+        play(async |stage| {
+            for (host, port) in hosts.into_iter().zip([9_494, 9_496]) {
+                let shared = configuration(&stage.east, &stage.west).replace("host-1", host.file);
+                stage.configure(
+                    host,
+                    &format!("listener.bind = '127.0.0.1:{port}'\n{shared}"),
+                );
+                stage.start(host).await;
+            }
+
+            stage.west.change(|state| state.delete_topic("invoices"));
+            stage.start(restarted).await;
+
+            let recover = "recover --mirror east-to-west --topics invoices";
+            if stage
+                .run(restarted, "status")
+                .await
+                .stdout
+                .contains(recover)
+            {
+                stage.operate(restarted, recover).await;
+            }
+
+            assert_eq!(
+                stage.west.state().topics["invoices"].partitions[0]
+                    .log
+                    .end(),
+                40
+            );
+            stage.operate(restarted, "status").await;
+        });
+    }
+}
+
+#[test]
+fn a_topic_that_the_old_cluster_has_lost_blocks_the_failback() {
+    play(async |stage| {
+        start_pair(stage).await;
+        lose_east_and_fail_over(stage).await;
+        stage.east.state().delete_topic("invoices");
+        stage.east.start();
+        stage.start(EAST).await;
+
+        let status = stage.run(WEST, "status").await.stdout;
+        assert!(status.contains("would be refused now"), "{status}");
+
+        let start = "start --mirror west-to-east --topics invoices";
+        assert!(status.contains(start), "{status}");
+        stage.operate(EAST, &format!("{start} --yes")).await;
+        stage.operate(EAST, "switch --to east --yes").await;
+    });
+}
