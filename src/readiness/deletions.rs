@@ -7,10 +7,11 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::gate::{Destruction, kept_below};
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_verify::{BothTopics, VerifyOptions};
 
-use crate::loss::read_copies;
+use crate::loss::{read_copies, read_originals};
 use crate::verdict::Finding;
 use crate::view::MirrorView;
 use crate::words::for_command;
@@ -88,8 +89,7 @@ impl MirrorView<'_> {
         let ids = self.topic_ids(topic);
         let turns = self
             .ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, compared));
-        let source_began_at =
-            self.ask_earlier(|earlier| earlier.source_began_at(topic, ids, compared));
+        let source_began_at = self.source_began_at(topic, compared).await;
         let both_topics = BothTopics {
             source: self.source.cluster,
             destination: self.destination.cluster,
@@ -117,5 +117,26 @@ impl MirrorView<'_> {
             offsets = offsets.saturating_add(end.saturating_sub(own_from.max(start)).max(0));
         }
         offsets.try_into().ok()
+    }
+
+    /// By partition: the offset below which the source may have lost records as a standby. If no
+    /// record has this offset, the present log start of the source bounds it.
+    async fn source_began_at(&self, topic: &Arc<str>, partitions: i32) -> OffsetsByPartition {
+        let ids = self.topic_ids(topic);
+        let mut began_at =
+            self.ask_earlier(|earlier| earlier.source_began_at(topic, ids, partitions));
+
+        let unrecorded: Vec<_> = began_at
+            .iter()
+            .filter(|(_, offset)| **offset == i64::MAX)
+            .map(|(index, _)| TopicPartition::of(topic, *index))
+            .collect();
+        let logs = read_originals(self.source.cluster, &unrecorded, self.source.time_limit).await;
+
+        began_at.extend(
+            logs.iter()
+                .map(|(name, log)| (name.partition, log.log_start)),
+        );
+        began_at
     }
 }
