@@ -148,6 +148,15 @@ impl TopicPlan {
             Act::Copy | Act::Release | Act::Wait(_) => self.direction,
         }
     }
+
+    /// True if the listings of the plan lack the topic, or lack the logs of a new topic.
+    fn awaits_listing(&self) -> bool {
+        let is_new = self.direction == Direction::Open
+            && self.phase == Phase::New
+            && self.phase_of_pair == Phase::New;
+        self.act == Act::Wait(WaitCause::NotAtSource)
+            || (is_new && self.act == Act::Wait(WaitCause::LogUnread))
+    }
 }
 
 /// A change of this site's record of commands. It applies only while the record is `old`.
@@ -181,7 +190,7 @@ impl Plan {
     /// listings of the plan.
     pub fn would_begin(&self, name: &str) -> bool {
         match self.topics.get(name) {
-            Some(topic) if topic.act != Act::Wait(WaitCause::NotAtSource) => {
+            Some(topic) if !topic.awaits_listing() => {
                 matches!(topic.act, Act::Claim | Act::Copy) && !topic.phase_of_pair.has_turn()
             }
             _ if self.link == Link::Unreadable => false,
@@ -219,6 +228,8 @@ struct Pair<'s> {
     is_source_active: bool,
     /// Clients use a topic at the destination, or may do so.
     is_destination_active: bool,
+    /// The state topic of the destination has lost records, and perhaps a command for all topics.
+    may_have_lost_command: bool,
     /// A site of version 0.3.0 has made the source active for all topics. Such a site accepts no
     /// command.
     has_unrecorded_command: bool,
@@ -241,6 +252,9 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
             .iter()
             .any(|topic| topic.in_use() == Direction::Source),
         is_destination_active: topics.iter().any(Topic::may_be_used_at_destination),
+        may_have_lost_command: topics
+            .iter()
+            .any(|topic| topic.lost_records_at == Some(Side::Destination)),
         has_unrecorded_command: topics
             .iter()
             .any(|topic| topic.of_unrecorded_command_for_all() == Direction::Source),
@@ -737,7 +751,9 @@ impl<'s> Topic<'s> {
             Direction::Conflict => Act::Wait(WaitCause::Conflict),
             _ if is_written.source && is_written.destination => Act::Wait(WaitCause::Undecided),
 
-            Direction::Source if !is_written.destination => Act::Claim,
+            Direction::Source if !is_written.destination && !pair.may_have_lost_command => {
+                Act::Claim
+            }
             Direction::Source => Act::Wait(WaitCause::Undecided),
 
             // A switch of all topics takes the topics along that would otherwise stay behind.

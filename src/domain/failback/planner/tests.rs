@@ -657,6 +657,38 @@ fn a_site_that_has_lost_its_records_waits() {
 }
 
 #[test]
+fn a_site_that_has_lost_its_records_does_not_claim_its_empty_topics() {
+    let mut empty = with_logs(
+        facts(None, None),
+        log(SOURCE, true),
+        log(DESTINATION, false),
+    );
+    empty.source.commands = Some(command(1, 10, None));
+    let mut stopped = facts(None, Some(stopped_there(1)));
+    stopped.source = with_command(stopped.source, command(1, 10, None));
+
+    let mut after_failover = snapshot(Link::Mutual, empty);
+    after_failover.topics.insert("stopped".into(), stopped);
+    assert_eq!(plan(&after_failover).topics["t"].act, Act::Claim);
+
+    after_failover.state_topics.destination = StateTopic::Replaced;
+    assert_eq!(plan(&after_failover).topics["t"].act, Wait(Undecided));
+}
+
+#[test]
+fn a_switch_waits_for_a_new_topic_whose_logs_are_not_read() {
+    let unread = |id| Log::Listed {
+        id,
+        is_written: None,
+    };
+    let topic = with_logs(facts(None, None), unread(SOURCE), unread(DESTINATION));
+
+    let planned = plan(&snapshot(Link::Mutual, topic));
+    assert_eq!(planned.topics["t"].act, Wait(LogUnread));
+    assert!(planned.would_begin("t"));
+}
+
+#[test]
 fn only_a_failover_gives_a_permit() {
     let without_command = || facts(Some(copying(2)), Some(stopped_there(1)));
     let mut failover = without_command();
