@@ -180,6 +180,21 @@ async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
 }
 
 #[tokio::test]
+async fn a_deleted_topic_stays_failed_only_if_the_mirror_had_begun_with_it() {
+    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    listed(&mut reconciler, &["t", "new"], &["t", "new"]);
+    assert!(shown.borrow().topics.contains_key("new"));
+
+    listed(&mut reconciler, &[], &["t", "new"]);
+    listed(&mut reconciler, &[], &["t", "new"]);
+    reconciler.check_states();
+
+    let set = Arc::clone(&shown.borrow());
+    assert!(matches!(set.topics["t"].gate, TopicGate::Failed { .. }));
+    assert!(!set.topics.contains_key("new"), "{set:?}");
+}
+
+#[tokio::test]
 async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);

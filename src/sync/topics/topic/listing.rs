@@ -136,7 +136,8 @@ impl Topic {
         let TopicGate::Failed { reason, .. } = &self.entry.gate else {
             return None;
         };
-        if !context.coordinates() || context.desired(&self.name) != DesiredState::Mirroring {
+        let record = context.record(&self.name)?;
+        if !context.coordinates() || record.desired != DesiredState::Mirroring {
             return None;
         }
 

@@ -12,10 +12,16 @@ use crate::topics::events::{Effect, Effects, TopicWork};
 use crate::topics::reasons;
 
 impl Topic {
-    /// True if the topic failed for good, and an operator has recovered it since.
+    /// True if the topic failed permanently, and may begin again. Usually an operator has recovered
+    /// it.
     pub(crate) fn check_recovery(&mut self, context: &Context) -> bool {
         if !self.failed_for_good() {
             return false;
+        }
+
+        // This process had only listed the deleted topic, so there is no copy to protect.
+        if !self.is_begun(context) {
+            return true;
         }
 
         let states: Vec<_> = self.states(context).collect();
