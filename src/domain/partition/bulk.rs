@@ -38,8 +38,11 @@ const CHECK_LIMIT: Duration = Duration::from_secs(60);
 /// After this many refused batches, control records fill the remaining holes.
 const REFUSALS: u32 = 3;
 
-/// The closing append and a stop wait this long for a replica that is not in sync.
-const REPLICA_LIMIT: Duration = Duration::from_secs(30);
+/// The closing append waits this long for a replica that is not in sync, which outlasts the restart
+/// of its broker. A replica that misses this append keeps its fillers until the next record.
+const REPLICA_LIMIT: Duration = Duration::from_secs(120);
+/// A stop waits less, because clients wait for it.
+const REPLICA_LIMIT_OF_STOP: Duration = Duration::from_secs(30);
 
 /// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first
 /// batch.
@@ -490,8 +493,11 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
     }
 
     fn awaits_replica(&self, now: T) -> bool {
-        self.absent
-            .is_some_and(|(_, since)| now < since + REPLICA_LIMIT)
+        let limit = match self.work {
+            PartitionWork::Stops => REPLICA_LIMIT_OF_STOP,
+            PartitionWork::Copies | PartitionWork::Other => REPLICA_LIMIT,
+        };
+        self.absent.is_some_and(|(_, since)| now < since + limit)
     }
 
     /// True if the next batch may not go into a segment with fillers.
@@ -782,6 +788,23 @@ mod tests {
 
     fn step(bulk: &mut Bulk<Duration>, inputs: &Inputs) -> (BulkTask, Gate) {
         (bulk.next(inputs), bulk.gate())
+    }
+
+    #[test]
+    fn the_closing_append_waits_for_a_restarting_broker_but_a_stop_does_not() {
+        for (work, limit) in [(PartitionWork::Copies, 120), (PartitionWork::Stops, 30)] {
+            let without_follower = |seconds| Inputs {
+                now: at(seconds),
+                work,
+                replicas: &[BROKER, BrokerId(2)],
+                ..inputs(Closing, 990)
+            };
+
+            let mut bulk = wanted();
+            assert_eq!(bulk.next(&without_follower(0)), Wait);
+            assert_eq!(bulk.next(&without_follower(limit - 1)), Wait);
+            assert_eq!(bulk.next(&without_follower(limit)), Observe(Closing));
+        }
     }
 
     #[test]

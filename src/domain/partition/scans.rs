@@ -164,8 +164,11 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
                     ),
                 )
                 .with_remedy(
-                    "repair the cleaner (see log-cleaner.log of the broker), or set \
-                     mirror.fill.method = \"control-records\" and mirror the topic again",
+                    "if the broker was down during the fill, its fillers can be in the active \
+                     segment: wait for the next record, or move its replica with \
+                     kafka-reassign-partitions.sh. Otherwise repair the cleaner (see \
+                     log-cleaner.log of the broker), or set mirror.fill.method = \
+                     \"control-records\" and mirror the topic again",
                 ),
             );
         }
