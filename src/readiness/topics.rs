@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_kafka::cluster::tools::quoted;
 
@@ -215,7 +216,12 @@ impl MirrorView<'_> {
                 Some(problem) if problem.cause == UnreadyCause::SourceGone => {
                     without_original.push(name)
                 }
-                Some(problem) => problems.add(name, problem),
+                Some(mut problem) => {
+                    if problem.cause == UnreadyCause::NotCopied && facts.record.is_none() {
+                        problem.detail.extend(self.unknown_origin(name));
+                    }
+                    problems.add(name, problem);
+                }
                 None => {}
             }
         }
@@ -223,6 +229,21 @@ impl MirrorView<'_> {
             self.confirm_gone_sources(without_original, &records, problems)
                 .await;
         }
+    }
+
+    /// A further line for a topic that the mirror may never copy, because it can be a copy itself.
+    fn unknown_origin(&self, name: &str) -> Option<String> {
+        let selection = self
+            .inspector
+            .selector
+            .selection(name, self.source.listing.as_ref()?);
+        (selection == TopicSelection::OriginUnknown).then(|| {
+            format!(
+                "\ntruemirror has not read the state topic on {}, so it cannot tell whether this \
+                 topic was copied from {}",
+                self.source.name, self.destination.name
+            )
+        })
     }
 
     /// The remedy for a gone original deletes the copy, and its site may have failed over since

@@ -195,7 +195,13 @@ mod long {
                 2
             );
         }
-        for command in ["check", "status", "verify", "drill"] {
+        // Without a process, `status` gives each cluster only seconds to return its state topic.
+        poll_until("status has nothing to do", async || {
+            let (code, printed) = offline("status", &daemons[0].config_file(), &[]).await;
+            (code == Some(0)).then_some(()).ok_or(printed)
+        })
+        .await;
+        for command in ["check", "verify", "drill"] {
             let (code, printed) = offline(command, &daemons[0].config_file(), &[]).await;
             assert_eq!(code, Some(0), "{printed}");
         }
