@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         # tests/suites defines the parts. tests/run fails if it has another number of them than this list.
-        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
+        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # As root on Debian, tests/run installs the missing packages itself.
