@@ -1051,12 +1051,12 @@ mod tests {
             };
             let mut bulk = wanted();
             assert_eq!(bulk.next(&down(Closing, 0)), Wait);
-            assert_eq!(bulk.next(&down(Closing, 30)), Observe(Closing));
-            assert_eq!(bulk.next(&down(Cleaning, 30)), Scan(vec![(BROKER, 0..6)]));
-            bulk.scanned(BROKER, Ok(6), || false, at(30));
-            bulk.next(&down(Cleaning, 30));
-            assert_eq!(step(&mut bulk, &down(Cleaning, 31)), (last, gate));
-            let reason = bulk.reason(at(31)).unwrap();
+            assert_eq!(bulk.next(&down(Closing, 120)), Observe(Closing));
+            assert_eq!(bulk.next(&down(Cleaning, 120)), Scan(vec![(BROKER, 0..6)]));
+            bulk.scanned(BROKER, Ok(6), || false, at(120));
+            bulk.next(&down(Cleaning, 120));
+            assert_eq!(step(&mut bulk, &down(Cleaning, 121)), (last, gate));
+            let reason = bulk.reason(at(121)).unwrap();
             assert!(reason.is(Code::ReplicaHasFillers));
             assert!(reason.facts.starts_with("waits for broker 2"));
         }
