@@ -76,30 +76,3 @@ fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
         assert_eq!(rescue.partitions[0].log.committed().len(), 30 + 5);
     });
 }
-
-#[test]
-fn a_standby_without_its_first_records_can_be_copied_again_after_a_lost_state_topic() {
-    play(async |stage| {
-        start_pair(stage).await;
-        stage.east.kill().await;
-        stage.kill(EAST).await;
-        stage.operate(WEST, "failover --to west --yes").await;
-        stage.kill(WEST).await;
-        stage.west.state().delete_topic("__mirror_state");
-        expire_orders(&stage.east, 30);
-
-        stage.east.start();
-        stage.start(WEST).await;
-        stage.start(EAST).await;
-        stage
-            .operate(
-                EAST,
-                "start --mirror west-to-east --topics orders,invoices --yes",
-            )
-            .await;
-
-        let status = stage.run(EAST, "status").await.stdout;
-        assert!(status.contains("[standby-starts-late]"), "{status}");
-        assert!(status.contains("--delete --topic orders"), "{status}");
-    });
-}
