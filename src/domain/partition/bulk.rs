@@ -1038,9 +1038,9 @@ mod tests {
 
     #[test]
     fn a_broker_that_stays_down_halts_neither_the_copy_nor_a_stop() {
-        for (work, last, gate) in [
-            (PartitionWork::Copies, Wait, Gate::Open),
-            (PartitionWork::Stops, Write(FillStage::None), Gate::Shut),
+        for (work, limit, last, gate) in [
+            (PartitionWork::Copies, 120, Wait, Gate::Open),
+            (PartitionWork::Stops, 30, Write(FillStage::None), Gate::Shut),
         ] {
             let down = |stage, second| BulkInputs {
                 now: at(second),
@@ -1051,12 +1051,15 @@ mod tests {
             };
             let mut bulk = wanted();
             assert_eq!(bulk.next(&down(Closing, 0)), Wait);
-            assert_eq!(bulk.next(&down(Closing, 120)), Observe(Closing));
-            assert_eq!(bulk.next(&down(Cleaning, 120)), Scan(vec![(BROKER, 0..6)]));
-            bulk.scanned(BROKER, Ok(6), || false, at(120));
-            bulk.next(&down(Cleaning, 120));
-            assert_eq!(step(&mut bulk, &down(Cleaning, 121)), (last, gate));
-            let reason = bulk.reason(at(121)).unwrap();
+            assert_eq!(bulk.next(&down(Closing, limit)), Observe(Closing));
+            assert_eq!(
+                bulk.next(&down(Cleaning, limit)),
+                Scan(vec![(BROKER, 0..6)])
+            );
+            bulk.scanned(BROKER, Ok(6), || false, at(limit));
+            bulk.next(&down(Cleaning, limit));
+            assert_eq!(step(&mut bulk, &down(Cleaning, limit + 1)), (last, gate));
+            let reason = bulk.reason(at(limit + 1)).unwrap();
             assert!(reason.is(Code::ReplicaHasFillers));
             assert!(reason.facts.starts_with("waits for broker 2"));
         }
