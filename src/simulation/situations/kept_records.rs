@@ -2,7 +2,7 @@
 //! it is not active, and the other cluster must not lose them too.
 
 use super::play;
-use super::stage::produce;
+use super::stage::{Stage, produce};
 use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
 use crate::kafka::Kafka;
 use crate::kafka::log::Log;
@@ -75,4 +75,47 @@ fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
             .unwrap();
         assert_eq!(rescue.partitions[0].log.committed().len(), 30 + 5);
     });
+}
+
+#[test]
+fn first_records_that_the_active_cluster_has_are_no_loss_after_a_lost_state_topic() {
+    play(async |stage| {
+        start_pair(stage).await;
+        lose_first_records_of_east_and_state_topic_of_west(stage).await;
+
+        let status = stage.run(EAST, "status").await;
+        assert_eq!(orders(&stage.east).committed().len(), 100);
+        assert_eq!(status.exit_code, 0, "{}", status.stdout);
+    });
+}
+
+#[test]
+fn a_standby_without_its_first_records_can_be_copied_again_after_a_lost_state_topic() {
+    play(async |stage| {
+        // east records a turn of its own, so the mirror will accept the later start of its log.
+        start_pair(stage).await;
+        stage.operate(WEST, "switch --to west --yes").await;
+        stage.operate(EAST, "switch --to east --yes").await;
+        lose_first_records_of_east_and_state_topic_of_west(stage).await;
+
+        let status = stage.run(EAST, "status").await.stdout;
+        assert!(status.contains("[standby-starts-late]"), "{status}");
+        assert!(status.contains("--delete --topic orders"), "{status}");
+    });
+}
+
+/// Ends with the operator's choice of west as the active cluster.
+async fn lose_first_records_of_east_and_state_topic_of_west(stage: &mut Stage) {
+    stage.east.kill().await;
+    stage.kill(EAST).await;
+    stage.operate(WEST, "failover --to west --yes").await;
+    stage.kill(WEST).await;
+    stage.west.state().delete_topic("__mirror_state");
+    expire_orders(&stage.east, 30);
+
+    stage.east.start();
+    stage.start(WEST).await;
+    stage.start(EAST).await;
+    let choice = "start --mirror west-to-east --topics orders,invoices --yes";
+    stage.operate(EAST, choice).await;
 }

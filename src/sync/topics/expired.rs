@@ -32,9 +32,14 @@ pub(super) async fn note_expired(
     partitions: i32,
     moment: Moment,
 ) -> Result<(), StepError> {
-    // Without any turn, the destination never was the original of this source topic.
+    // Only an earlier turn says how far the destination was copied to the source. The first turn of
+    // this mirror does not: it begins in the partitions that are equal, while others await a repair.
     let turns = context.newest_turns(topic, ids, partitions);
-    if context.pairing.is_none() || turns.iter().all(|turn| turn.fact.is_none()) {
+    let has_earlier_turn = |turn: &CommonRecords| match turn.running() {
+        Some(running) => running.round > 1,
+        None => turn.fact.is_some(),
+    };
+    if context.pairing.is_none() || !turns.iter().any(has_earlier_turn) {
         return Ok(());
     }
 
