@@ -296,21 +296,13 @@ fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
 /// Logs the findings whose texts are not in `logged`. Returns the texts of all that are in the log
 /// and still hold.
 fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
-    // The other findings have their own lines in the log.
-    const CODES: [Code; 4] = [
-        Code::NoProcess,
-        Code::RightsMissing,
-        Code::TopicHidden,
-        Code::IncompleteCopy,
-    ];
-
     let mut current = BTreeSet::new();
     for verdict in verdicts {
         let mirror = &verdict.mirror;
         for finding in &verdict.findings {
             // Such a finding only repeats that the source is unreachable, which the log has already.
             let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
-            if awaits_source || !CODES.into_iter().any(|code| finding.is(code)) {
+            if awaits_source || !finding.rules().is_logged {
                 continue;
             }
 

@@ -13,6 +13,9 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 use ring::digest::{SHA256, digest};
+use serde_json::json;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::rules::{OnPage, Rules};
 
 const FRAME: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
@@ -39,16 +42,17 @@ struct Page {
 }
 
 static PAGE: LazyLock<Page> = LazyLock::new(|| {
+    let script = code_lists() + SCRIPT;
     let document = FRAME
         .replace("{{style}}", STYLE)
         .replace("{{failures}}", FAILURES)
-        .replace("{{script}}", SCRIPT);
+        .replace("{{script}}", &script);
     let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
     let policy = format!(
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
          img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
          require-trusted-types-for 'script'; trusted-types 'none'",
-        hash(SCRIPT),
+        hash(&script),
         hash(STYLE)
     );
     Page {
@@ -56,6 +60,21 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
         policy,
     }
 });
+
+/// The script's constant `CODES`, with the rules of the codes that the page needs.
+fn code_lists() -> String {
+    let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
+        let codes = Code::ALL.iter().filter(|code| fits(code.rules()));
+        codes.map(|code| code.name()).collect()
+    };
+    let lists = json!({
+        "repairs": names(|rules| rules.ends_by_repair),
+        "ownEntries": names(|rules| rules.on_page == OnPage::OwnEntry),
+        "blockedFills": names(|rules| rules.on_page == OnPage::BlockedFill),
+        "slowFills": names(|rules| matches!(rules.on_page, OnPage::SlowFill | OnPage::BlockedFill)),
+    });
+    format!("const CODES = {lists};\n")
+}
 
 /// True for a browser. Other clients get the list of paths.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
@@ -82,14 +101,15 @@ mod tests {
 
     #[test]
     fn the_parts_stay_in_their_elements() {
-        for part in [STYLE, SCRIPT, FAILURES] {
+        let script = code_lists() + SCRIPT;
+        for part in [STYLE, &script, FAILURES] {
             for end in ["</s", "<!--", "{{"] {
                 assert!(!part.contains(end), "{end}");
             }
         }
         let document = std::str::from_utf8(&PAGE.document).unwrap();
         assert!(!document.contains("{{"));
-        for part in [STYLE, SCRIPT] {
+        for part in [STYLE, &script] {
             assert!(
                 document.contains(&format!(">{part}</s")),
                 "the hash is of another text"

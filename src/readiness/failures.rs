@@ -62,7 +62,7 @@ impl MirrorView<'_> {
                     self.command("failover", topics)
                 ),
             ),
-            (Some(code), _) if code.ends_by_repair() => (
+            (Some(code), _) if code.rules().ends_by_repair => (
                 reason.facts.clone(),
                 format!("{step}; the repair of {destination} runs by itself"),
             ),

@@ -345,15 +345,13 @@ fn accept_new_cluster(name: &str) -> String {
 
 /// Without a process no wait ends, so these findings get the remedy that starts one.
 fn replace_futile_waits(findings: &mut [Finding]) {
-    const ENDED_BY_PROCESS: [Code; 3] = [Code::NotCopied, Code::FirstCopy, Code::TopicEnded];
-
     let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
         return;
     };
     let start = no_process.remedy.clone();
 
     for finding in findings {
-        if ENDED_BY_PROCESS.into_iter().any(|code| finding.is(code)) {
+        if finding.rules().needs_process {
             finding.remedy.clone_from(&start);
         }
     }

@@ -26,10 +26,7 @@ impl Report {
                     continue;
                 }
 
-                let is_own = verdict.mirror == mirror
-                    || finding.is(Code::Undecided)
-                    || finding.is(Code::Conflict)
-                    || finding.is(Code::TopicEnded);
+                let is_own = verdict.mirror == mirror || finding.rules().concerns_both_mirrors;
                 if is_switch_running || !is_own {
                     finding.severity = finding.severity.max(Severity::Task);
                 }

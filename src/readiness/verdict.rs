@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use truemirror_domain::failover::loss::{Loss, UNNAMED_CLUSTERS, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::Grantee;
 
@@ -98,28 +99,37 @@ impl Finding {
         self.severity == Severity::Obstacle
     }
 
+    pub fn rules(&self) -> Rules {
+        Code::from_name(&self.code).map_or(Rules::BY_SEVERITY, Code::rules)
+    }
+
+    /// True if a switch would be refused, or would have to wait.
+    pub fn blocks_switch(&self) -> bool {
+        self.severity <= Severity::Wait
+    }
+
     /// True if the source has topics that no failover moves, and whose records nobody counts.
     pub fn leaves_topics_out(&self) -> bool {
-        const CODES: [Code; 4] = [
-            Code::Undecided,
-            Code::Conflict,
-            Code::TopicHidden,
-            Code::TopicEnded,
-        ];
-
-        self.severity <= Severity::Wait && CODES.into_iter().any(|code| self.is(code))
+        self.blocks_switch() && self.rules().loss == LossEffect::LeavesTopicsOut
     }
 
     /// True if the count of the copied topics can be below the loss.
     pub fn leaves_loss_unknown(&self) -> bool {
-        const CODES: [Code; 4] = [
-            Code::StatesUnread,
-            Code::StandbyStartsLate,
-            Code::OtherSourceCluster,
-            Code::PrefixChanged,
-        ];
+        self.leaves_topics_out() || self.rules().loss == LossEffect::Unknown
+    }
 
-        self.leaves_topics_out() || CODES.into_iter().any(|code| self.is(code))
+    pub fn is_warning_of_failover(&self) -> bool {
+        match self.rules().in_failover {
+            InFailover::Omitted => false,
+            InFailover::WarnsIfSwitchIsBlocked => self.blocks_switch(),
+            InFailover::Warns => true,
+        }
+    }
+
+    /// True for a finding that is over when a switch has moved its topics, so it is no warning.
+    pub fn is_awaited_by_switch(&self) -> bool {
+        self.is_retried_by_switch
+            || (self.severity == Severity::Wait && self.rules().is_awaited_by_switch)
     }
 }
 
@@ -289,9 +299,7 @@ impl Verdict {
 
     /// True if a switch would work now.
     pub fn is_ready(&self) -> bool {
-        self.findings
-            .iter()
-            .all(|finding| finding.severity > Severity::Wait)
+        !self.findings.iter().any(Finding::blocks_switch)
     }
 
     /// True if the mirror has no topics, because clients use its destination.
@@ -384,6 +392,18 @@ mod tests {
         assert_eq!(codes, ["not-checked"]);
         assert!(!verdict.is_ready());
         assert_eq!(verdict.lag, None);
+    }
+
+    #[test]
+    fn the_code_of_a_newer_version_counts_by_its_severity() {
+        let finding = |severity| Finding {
+            code: "from-the-future".to_owned(),
+            ..Finding::new(severity, Code::NotCopied, "", "")
+        };
+
+        assert!(finding(Severity::Obstacle).is_warning_of_failover());
+        assert!(!finding(Severity::Task).is_warning_of_failover());
+        assert!(!finding(Severity::Wait).is_awaited_by_switch());
     }
 
     #[test]

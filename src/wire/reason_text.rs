@@ -158,11 +158,11 @@ pub fn code_name(reason: &Reason) -> Option<&str> {
         .or_else(|| infer_code(&reason.message()).map(Code::name))
 }
 
-/// [`Code::may_need_new_copy`] for a stored reason. Without a code, it is true for each reason that
+/// `Rules::may_need_new_copy` for a stored reason. Without a code, it is true for each reason that
 /// asks for a recover.
 pub fn may_need_new_copy(text: &str) -> bool {
     match decode(text).label {
-        Some(Label::Known(code)) => code.may_need_new_copy(),
+        Some(Label::Known(code)) => code.rules().may_need_new_copy,
         Some(Label::Later(_)) => false,
         Some(Label::Inferred(_)) | None => text.contains("truemirror recover"),
     }
@@ -184,8 +184,8 @@ fn split_code_names(mut text: &str) -> (Vec<&str>, &str) {
 }
 
 fn label_of(name: &str) -> Label {
-    match Code::ALL.iter().find(|code| code.name() == name) {
-        Some(code) => Label::Known(*code),
+    match Code::from_name(name) {
+        Some(code) => Label::Known(code),
         None => Label::Later(name.to_owned()),
     }
 }

@@ -65,14 +65,6 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
 }
 
 fn cause_of_unknown_age(verdict: &Verdict) -> String {
-    const HALTED_COPIES: [Code; 5] = [
-        Code::NotCopied,
-        Code::PartitionFailed,
-        Code::SourceTopicDeleted,
-        Code::TooManyPartitions,
-        Code::TopicPaused,
-    ];
-
     let mut clusters = [&verdict.destination, &verdict.source].into_iter();
     if let Some(silent) = clusters.find(|cluster| cluster.answers == Some(false)) {
         return format!("truemirror cannot ask {}", silent.name);
@@ -82,7 +74,7 @@ fn cause_of_unknown_age(verdict: &Verdict) -> String {
         "truemirror does not run there"
     } else if verdict.source.active_topics == 0 {
         "no topic is copied yet"
-    } else if HALTED_COPIES.into_iter().any(|code| verdict.has(code)) {
+    } else if verdict.findings.iter().any(|one| one.rules().halts_copy) {
         "not all topics are being copied"
     } else if verdict.copies_commits.is_none() {
         "to see it, run this command there"

@@ -112,13 +112,7 @@ impl StopVerdict {
         topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
         topics.retain(|topic| selection.contains(topic));
 
-        findings.retain(|finding| {
-            finding.is(Code::IncompleteCopy)
-                || finding.is(Code::LateStart)
-                || finding.is(Code::StandbyStartsLate)
-                || finding.is(Code::CommitsAhead)
-                || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
-        });
+        findings.retain(Finding::is_warning_of_failover);
         let topics_with = |code| {
             let losses = findings.iter().filter(|loss| loss.is(code));
             losses.flat_map(|loss| loss.topics.clone()).collect()

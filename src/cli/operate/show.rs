@@ -318,7 +318,7 @@ pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
 /// The reason of a partition that a repair has. Such a partition needs no `recover`.
 fn repair_of(row: &Row<'_>) -> Option<Reason> {
     let reason = reason_text::decode(row.partition.error_message.as_deref()?);
-    reason.code()?.ends_by_repair().then_some(reason)
+    reason.code()?.rules().ends_by_repair.then_some(reason)
 }
 
 /// The column REASON. `--failed` shows the difference behind a repair.

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_readiness::{Finding, Severity, SwitchVerdict};
+use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
@@ -89,12 +88,6 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 /// The id 0 means that the request has only checked, or has found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
-}
-
-/// True for a finding that is over when a switch has moved its topics, so it is no warning.
-fn is_awaited(finding: &Finding) -> bool {
-    let lacks_copy = finding.is(Code::NotCopied) || finding.is(Code::FirstCopy);
-    finding.is_retried_by_switch || (finding.severity == Severity::Wait && lacks_copy)
 }
 
 /// The request for a process of an older version, which only this command guards. Its topics stand
@@ -198,7 +191,8 @@ impl SwitchCommand<'_> {
     fn accepts_findings(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let findings = verdict.findings.iter().cloned();
         let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_obstacle);
-        let (waits, warnings): (Vec<_>, Vec<_>) = others.into_iter().partition(is_awaited);
+        let (waits, warnings): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(Finding::is_awaited_by_switch);
         eprint(&findings::warnings(&warnings))?;
         for wait in waits {
             print(&format!("A switch has to wait: {}\n", wait.text))?;
@@ -320,7 +314,7 @@ impl SwitchCommand<'_> {
         }
 
         let mut waits = verdict.findings.clone();
-        waits.retain(is_awaited);
+        waits.retain(Finding::is_awaited_by_switch);
         eprint(&findings::warnings(&waits))?;
         eprint(&format!(
             "{}not switched, because the copy has not begun: {}\n\

@@ -101,36 +101,8 @@ codes! {
 }
 
 impl Code {
-    /// True for the state of a repair. It changes while the difference stays.
-    pub const fn is_of_repair(self) -> bool {
-        matches!(
-            self,
-            Self::RepairWaits | Self::RepairGivenUp | Self::Recreating | Self::Truncating
-        )
-    }
-
-    /// True if a repair has the partition, so that it goes on without `recover`.
-    pub const fn ends_by_repair(self) -> bool {
-        matches!(
-            self,
-            Self::Recreating | Self::Truncating | Self::AwaitsRepair | Self::RepairWaits
-        )
-    }
-
-    /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or
-    /// their beginning would count as a gap.
-    pub const fn may_need_new_copy(self) -> bool {
-        matches!(
-            self,
-            Self::RepairGivenUp
-                | Self::VerificationFailed
-                | Self::Incomparable
-                | Self::OpenTransaction
-                | Self::Gap
-                | Self::MissedDeletions
-                | Self::PrefixLimit
-                | Self::SourceTopicRecreated
-                | Self::DestinationTopicReplaced
-        )
+    /// `None` for the code of a newer version.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
     }
 }

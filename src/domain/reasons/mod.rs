@@ -2,6 +2,7 @@
 
 mod code;
 mod command;
+pub mod rules;
 mod value;
 
 pub use self::code::Code;

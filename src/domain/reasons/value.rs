@@ -106,7 +106,8 @@ impl Reason {
     /// The reason without the code and the obstacle of a repair. The cause becomes the label.
     #[must_use]
     pub fn without_repair(self) -> Self {
-        let is_repair = |label: &Label| matches!(label, Label::Known(code) if code.is_of_repair());
+        let is_repair =
+            |label: &Label| matches!(label, Label::Known(code) if code.rules().is_of_repair);
         Self {
             label: self.cause.or(self.label).filter(|label| !is_repair(label)),
             cause: None,

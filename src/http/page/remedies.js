@@ -9,9 +9,6 @@ function readRemedies(markdown) {
 
 const remedyOf = (one, rows) => rows.get(one.reason_code) ?? { cause: "", remedy: "follow the reason" };
 
-/** truemirror ends these failures by itself. */
-const REPAIRS = ["repair-waits", "recreating", "truncating", "awaits-repair"];
-
 /** True if the repair of the partition goes on without an operator. */
 const isUnderRepair = (one) => one.state === "FAILED" && Boolean(one.under_repair);
 
@@ -24,11 +21,7 @@ function failuresOf(partitions, rows) {
   return groupsOf(reasons, keyOf).map((same) => ({ ...rowOf(same[0]), reasons: same }));
 }
 
-/** The codes of slow copies that need an operator. A copy with a blocked fill does not end without one. */
-const BLOCKED_FILLS = ["cleaner-stuck", "gap-not-removed"];
-const SLOW_FILLS = [...BLOCKED_FILLS, "replica-has-fillers", "takeover-failed", "slow-gap", "slow-holes", "slow-transactions"];
-
-const isSlowFill = (one) => one.state !== "FAILED" && SLOW_FILLS.includes(one.reason_code);
+const isSlowFill = (one) => one.state !== "FAILED" && CODES.slowFills.includes(one.reason_code);
 
 /** A transaction that is open for longer is an alert. */
 const OPEN_MINUTES = 15;
@@ -102,7 +95,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     }
     for (const same of groupsOf(own.filter(isSlowFill), (one) => one.reason_code)) {
       const [first] = same;
-      const [{ remedy }, isBad] = [remedyOf(first, rows), BLOCKED_FILLS.includes(first.reason_code)];
+      const [{ remedy }, isBad] = [remedyOf(first, rows), CODES.blockedFills.includes(first.reason_code)];
       const others = same.length > 1 ? ` and ${count(same.length - 1)} more like it` : "";
       const about = { mirror: mirror.name, topics: topicsOf(same) };
       add(`${subject}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);

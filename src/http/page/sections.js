@@ -75,7 +75,7 @@ function failure({ cause, remedy, reasons }, server) {
   const all = reasons.flat();
   const [first, scope] = [all[0], scopeOf(all, server)];
   const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
-  const retry = REPAIRS.includes(first.reason_code) ? "no command is needed" : withCommands(retryInWords(first), scope);
+  const retry = CODES.repairs.includes(first.reason_code) ? "no command is needed" : withCommands(retryInWords(first), scope);
   const isRepair = all.every(isUnderRepair);
   // The causes and remedies of the manual cannot have the names of the clusters.
   const where = first.names.site ? `; the source is ${first.names.source}, and the destination ${first.names.destination}` : `, mirror ${first.mirror}`;

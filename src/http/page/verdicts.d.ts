@@ -27,6 +27,7 @@ type Partition = { mirror: string; state: string };
 /** The state of one direction. `tone` is the class of its colour. */
 type Flow = { tone: "good" | "warn" | "still" | "bad" | "broken" | "unsure"; word: string };
 
+declare const CODES: { ownEntries: string[] };
 declare const LAG_SECONDS: number;
 declare const STATES: Record<string, string>;
 declare function count(number: number | null): string;

@@ -1,7 +1,7 @@
 // Reads the verdicts on readiness: the names of the clusters, the direction that copies, and its state. Must not touch the document.
 
 /* exported findingsOf, flowOf, hasOldCommits, isInFinding, lacksCommitAge, leads, namesOf, withRates */
-/* global LAG_SECONDS, STATES, count, countStates, isKnown, isLate, isSlowFill, isUnderRepair, quoted */
+/* global CODES, LAG_SECONDS, STATES, count, countStates, isKnown, isLate, isSlowFill, isUnderRepair, quoted */
 
 /** True if this mirror should copy now. A pair has no direction before its first topic. @param {Verdict} verdict */
 const leads = ({ source, destination, pair }) => source.active_topics > 0 || (destination.active_topics === 0 && !pair);
@@ -91,11 +91,8 @@ function flowOf(verdict, partitions) {
   return byState.MIRRORING ? { tone: "good", word: "copying" } : { tone: "unsure", word: "no topics" };
 }
 
-/** The page has its own entries for these findings of a mirror without a pair. Both sites of a pair show the finding itself. */
-const OWN_ENTRIES = ["cluster-silent", "partition-failed", "switch-runs", "writes-after-stop"];
-
 /** A verdict has only the failed jobs of one process, and the page has those of all. @param {Verdict} verdict @param {Finding} finding */
-const hasOwnEntry = ({ pair }, { code }) => code === "sync-failed" || (!pair && OWN_ENTRIES.includes(code));
+const hasOwnEntry = ({ pair }, { code }) => code === "sync-failed" || (!pair && CODES.ownEntries.includes(code));
 
 /** True if a finding of a pair replaces an own entry. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
 function isInFinding(verdicts, code, { mirror, topic }) {

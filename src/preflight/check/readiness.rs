@@ -11,6 +11,7 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::rules::InCheck;
 use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
 
@@ -30,7 +31,7 @@ pub(super) async fn check(
     let is_one_file = config.other_site.is_some();
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
 
-    // A missing right on the other state topic is the usual cause, and its script stands for it.
+    // The usual cause is a missing permission on the other state topic, so the remedy is a grant.
     let is_unreadable = pairing
         .as_ref()
         .is_some_and(|pairing| pairing.link() == Link::Unreadable);
@@ -102,39 +103,16 @@ pub(super) async fn check(
 /// The result of the row for a finding; `None` if it gets no row. A mirror `is_new` if the state
 /// topic does not know it yet.
 fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict> {
-    let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
-
-    // The row "pair" has this fault.
-    let is_grave = matches!(finding.severity, Severity::Obstacle | Severity::Task);
-    if is_grave && is(&[Code::PairBroken]) {
-        return None;
-    }
-    // The row "topics" names each pattern without a match.
-    if is(&[Code::TopicAbsent]) {
-        return None;
-    }
-    // Topics on both clusters are no fault of the setup.
-    if is(&[Code::NewTopics]) {
-        return None;
-    }
-    // An operator checks before the start of a process.
-    if is(&[Code::NotCopied]) || (is(&[Code::NoProcess]) && (is_new || !is_pair)) {
-        return None;
-    }
-
-    let blocks_pair = is_pair
-        && finding.severity == Severity::Obstacle
-        && is(&[
-            Code::Undecided,
-            Code::Conflict,
-            Code::RightsMissing,
-            Code::PathBroken,
-        ]);
-    let hides_topic = finding.severity == Severity::Obstacle && is(&[Code::TopicHidden]);
-    if blocks_pair || hides_topic || is(&[Code::OtherSourceCluster, Code::PrefixChanged]) {
-        Some(Verdict::Fail)
-    } else {
-        Some(Verdict::Warn)
+    match finding.rules().in_check {
+        InCheck::NoRow => None,
+        InCheck::WarnsOfNote => (finding.severity == Severity::Note).then_some(Verdict::Warn),
+        InCheck::WarnsOfStartedPair => (is_pair && !is_new).then_some(Verdict::Warn),
+        InCheck::FailsOnObstacleOfPair if is_pair && finding.is_obstacle() => Some(Verdict::Fail),
+        InCheck::FailsOnObstacle if finding.is_obstacle() => Some(Verdict::Fail),
+        InCheck::Fails => Some(Verdict::Fail),
+        InCheck::Warns | InCheck::FailsOnObstacleOfPair | InCheck::FailsOnObstacle => {
+            Some(Verdict::Warn)
+        }
     }
 }
 

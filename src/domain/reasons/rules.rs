@@ -1,0 +1,272 @@
+//! The one table of what each code means for the commands, the log and the status page. Must not
+//! word a reason.
+
+use super::Code;
+
+/// The meaning of a reason or a finding with a certain code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    pub in_check: InCheck,
+    pub in_failover: InFailover,
+    pub on_page: OnPage,
+    pub loss: LossEffect,
+    /// The finding blocks a switch in either direction of a pair.
+    pub concerns_both_mirrors: bool,
+    /// Only a running process ends the finding.
+    pub needs_process: bool,
+    /// The consumer offsets of the finding's topics are not copied.
+    pub halts_copy: bool,
+    /// A switch waits for the end of the finding, so it prints no warning.
+    pub is_awaited_by_switch: bool,
+    /// The regular inspection logs the finding, because no other part of the process does.
+    pub is_logged: bool,
+    /// The code is the state of a repair. It changes while the difference stays.
+    pub is_of_repair: bool,
+    /// A repair has the partition, so it goes on without `recover`.
+    pub ends_by_repair: bool,
+    /// The remedy can be a new destination topic. `recover` must then compare both logs, or their
+    /// beginning would count as a gap.
+    pub may_need_new_copy: bool,
+}
+
+/// The row that `check` prints for a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InCheck {
+    /// Another row has the fact, or it is no fault of the setup.
+    NoRow,
+    /// Only a note gets a row, because the row `pair` has the graver findings.
+    WarnsOfNote,
+    /// Only a pair that has run gets a row, because an operator checks before starting a process.
+    WarnsOfStartedPair,
+    Warns,
+    FailsOnObstacleOfPair,
+    FailsOnObstacle,
+    Fails,
+}
+
+/// Whether `failover` warns of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InFailover {
+    /// The command has its own message.
+    Omitted,
+    WarnsIfSwitchIsBlocked,
+    Warns,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnPage {
+    Ordinary,
+    /// For a mirror without a pair, the page has an entry of its own.
+    OwnEntry,
+    /// The copy is slow, and an operator can speed it up.
+    SlowFill,
+    /// The copy does not end without an operator.
+    BlockedFill,
+}
+
+/// What a finding means for the stated loss of a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossEffect {
+    None,
+    /// While the finding blocks a switch, the source has topics that no failover moves or counts.
+    LeavesTopicsOut,
+    /// The loss can exceed the count of the copied topics.
+    Unknown,
+}
+
+impl Rules {
+    /// Only the severity of the finding counts. This also holds for the code of a newer version.
+    pub const BY_SEVERITY: Self = Self {
+        in_check: InCheck::Warns,
+        in_failover: InFailover::WarnsIfSwitchIsBlocked,
+        on_page: OnPage::Ordinary,
+        loss: LossEffect::None,
+        concerns_both_mirrors: false,
+        needs_process: false,
+        halts_copy: false,
+        is_awaited_by_switch: false,
+        is_logged: false,
+        is_of_repair: false,
+        ends_by_repair: false,
+        may_need_new_copy: false,
+    };
+}
+
+impl Code {
+    /// Has no wildcard, so a new code does not compile without its rules.
+    pub const fn rules(self) -> Rules {
+        let usual = Rules::BY_SEVERITY;
+
+        match self {
+            // Reasons of partitions.
+            Self::RepairWaits | Self::Recreating | Self::Truncating => Rules {
+                is_of_repair: true,
+                ends_by_repair: true,
+                ..usual
+            },
+            Self::AwaitsRepair => Rules {
+                ends_by_repair: true,
+                ..usual
+            },
+            Self::RepairGivenUp => Rules {
+                is_of_repair: true,
+                may_need_new_copy: true,
+                ..usual
+            },
+            Self::VerificationFailed
+            | Self::Incomparable
+            | Self::OpenTransaction
+            | Self::Gap
+            | Self::MissedDeletions
+            | Self::PrefixLimit
+            | Self::SourceTopicRecreated
+            | Self::DestinationTopicReplaced => Rules {
+                may_need_new_copy: true,
+                ..usual
+            },
+            Self::CleanerStuck | Self::GapNotRemoved => Rules {
+                on_page: OnPage::BlockedFill,
+                ..usual
+            },
+            Self::ReplicaHasFillers
+            | Self::TakeoverFailed
+            | Self::SlowGap
+            | Self::SlowHoles
+            | Self::SlowTransactions => Rules {
+                on_page: OnPage::SlowFill,
+                ..usual
+            },
+
+            // Findings about clusters and processes.
+            Self::ClusterSilent => Rules {
+                in_failover: InFailover::Omitted,
+                on_page: OnPage::OwnEntry,
+                ..usual
+            },
+            Self::OtherSourceCluster | Self::PrefixChanged => Rules {
+                in_check: InCheck::Fails,
+                loss: LossEffect::Unknown,
+                ..usual
+            },
+            Self::StatesUnread => Rules {
+                loss: LossEffect::Unknown,
+                ..usual
+            },
+            Self::NoProcess => Rules {
+                in_check: InCheck::WarnsOfStartedPair,
+                is_logged: true,
+                ..usual
+            },
+            Self::PathBroken => Rules {
+                in_check: InCheck::FailsOnObstacleOfPair,
+                ..usual
+            },
+            Self::PairBroken => Rules {
+                in_check: InCheck::WarnsOfNote,
+                ..usual
+            },
+            Self::RightsMissing => Rules {
+                in_check: InCheck::FailsOnObstacleOfPair,
+                is_logged: true,
+                ..usual
+            },
+            Self::SwitchRuns | Self::WritesAfterStop => Rules {
+                on_page: OnPage::OwnEntry,
+                ..usual
+            },
+
+            // Findings about topics without a running copy.
+            Self::Undecided | Self::Conflict => Rules {
+                in_check: InCheck::FailsOnObstacleOfPair,
+                loss: LossEffect::LeavesTopicsOut,
+                concerns_both_mirrors: true,
+                ..usual
+            },
+            Self::TopicEnded => Rules {
+                loss: LossEffect::LeavesTopicsOut,
+                concerns_both_mirrors: true,
+                needs_process: true,
+                ..usual
+            },
+            Self::TopicHidden => Rules {
+                in_check: InCheck::FailsOnObstacle,
+                loss: LossEffect::LeavesTopicsOut,
+                is_logged: true,
+                ..usual
+            },
+            Self::TopicAbsent | Self::NewTopics => Rules {
+                in_check: InCheck::NoRow,
+                ..usual
+            },
+            Self::NotCopied => Rules {
+                in_check: InCheck::NoRow,
+                needs_process: true,
+                halts_copy: true,
+                is_awaited_by_switch: true,
+                ..usual
+            },
+            Self::PartitionFailed => Rules {
+                on_page: OnPage::OwnEntry,
+                halts_copy: true,
+                ..usual
+            },
+            Self::SourceTopicDeleted | Self::TooManyPartitions | Self::TopicPaused => Rules {
+                halts_copy: true,
+                ..usual
+            },
+
+            // Findings about records and offsets that the destination is missing.
+            Self::FirstCopy => Rules {
+                needs_process: true,
+                is_awaited_by_switch: true,
+                ..usual
+            },
+            Self::IncompleteCopy => Rules {
+                in_failover: InFailover::Warns,
+                is_logged: true,
+                ..usual
+            },
+            Self::StandbyStartsLate => Rules {
+                in_failover: InFailover::Warns,
+                loss: LossEffect::Unknown,
+                ..usual
+            },
+            Self::LateStart | Self::CommitsAhead => Rules {
+                in_failover: InFailover::Warns,
+                ..usual
+            },
+
+            Self::RecordsMissing
+            | Self::OldFormat
+            | Self::RecordsDiffer
+            | Self::ForeignWriter
+            | Self::CopyRecordsDeleted
+            | Self::DestinationAhead
+            | Self::SourceLogReplaced
+            | Self::ControlRecordsDenied
+            | Self::FetchRefused
+            | Self::BatchRefused
+            | Self::BatchTooLarge
+            | Self::TopicRequestRefused
+            | Self::ConfigsNotHeld
+            | Self::ControlRecordsUnsupported
+            | Self::CorruptBatch
+            | Self::RecodeFailed
+            | Self::SourceDamaged
+            | Self::MirrorLoop
+            | Self::MirroredElsewhere
+            | Self::StoppedElsewhere
+            | Self::TopicStopped
+            | Self::BrokerIdBusy
+            | Self::StopRuns
+            | Self::Shortfall
+            | Self::NotChecked
+            | Self::RescueTopic
+            | Self::FenceRemoved
+            | Self::SyncFailed
+            | Self::RecordsExpired
+            | Self::RetentionRaised
+            | Self::LessDurable => usual,
+        }
+    }
+}
