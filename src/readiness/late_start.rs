@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, read_groups_at};
+use truemirror_kafka::consumer_groups::listing::read_all_groups;
+use truemirror_kafka::consumer_groups::offsets::BrokerGroups;
 
 use crate::clusters::ClusterFacts;
 use crate::verdict::{Finding, Severity};
@@ -43,8 +43,7 @@ impl MirrorView<'_> {
 
         let mut groups = BTreeSet::new();
         let mut topics = BTreeSet::new();
-        let commits_by_group = responses.into_iter().flat_map(|response| response.offsets);
-        for (group, offsets) in commits_by_group {
+        for (group, offsets) in responses.offsets {
             for (partition, commit) in offsets.into_iter().flatten() {
                 let Some(note) = notes.get(&partition.topic) else {
                     continue;
@@ -77,28 +76,16 @@ impl MirrorView<'_> {
         Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
     }
 
-    /// The commits of the groups that the mirror copies; `None` unless every broker responds.
+    /// The commits of the groups that the mirror copies; `None` unless every coordinator responds.
     pub(crate) async fn read_copied_groups(
         &self,
         facts: &ClusterFacts<'_>,
-    ) -> Option<Vec<BrokerGroups>> {
-        let filter = &self.inspector.mirror.groups.filter;
-        let mut reads = Vec::new();
-        for broker in facts.listing.as_ref()?.brokers.keys() {
-            reads.push(timeout(facts.time_limit, async move {
-                let request_timeout = facts.cluster.options().request_timeout;
-                let is_selected = |group: &str| filter.matches(group);
-                read_groups_at(facts.cluster, *broker, is_selected, request_timeout)
-                    .await
-                    .ok()
-            }));
-        }
-
-        let responses = join_all(reads).await;
-        responses
-            .into_iter()
-            .map(|response| response.ok().flatten())
-            .collect()
+    ) -> Option<BrokerGroups> {
+        facts.listing.as_ref()?;
+        let is_selected = |group: &str| self.inspector.mirror.groups.filter.matches(group);
+        let request_timeout = facts.cluster.options().request_timeout;
+        let reading = read_all_groups(facts.cluster, &is_selected, request_timeout);
+        timeout(facts.time_limit, reading).await.ok()?.ok()
     }
 }
 

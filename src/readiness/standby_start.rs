@@ -143,7 +143,7 @@ impl MirrorView<'_> {
         let responses = self.read_copied_groups(self.source).await?;
 
         let mut readers = Readers::default();
-        for (group, offsets) in responses.into_iter().flat_map(|response| response.offsets) {
+        for (group, offsets) in responses.offsets {
             for (partition, commit) in offsets.into_iter().flatten() {
                 if missing
                     .get(&partition)

@@ -1,16 +1,15 @@
 //! Finds the groups from which a deletion or a cut takes a commit, and where they go on. Must not
-//! commit, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
+//! commit, nor make brokers create `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use truemirror_domain::groups::repairs::offset_after_repair;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
-use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::consumer_groups::offsets::read_groups;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::consumer_groups::listing::read_all_groups;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::needs::Extent;
@@ -29,36 +28,27 @@ pub struct ClusterCommits {
 }
 
 impl ClusterCommits {
-    /// Fails unless every broker responds.
+    /// Fails unless every coordinator responds.
     #[truemirror_host::boxed]
     pub async fn read(cluster: &Cluster, timeout: Duration) -> Result<Self, Unknown> {
-        let leaders = cluster.leaders();
-        let mut requests = Vec::new();
-        for broker in leaders.brokers.keys().copied() {
-            requests.push(async move {
-                let connection = cluster.broker(broker, Lane::Groups).await?;
-                read_groups(&connection, |_| true, timeout).await
-            });
-        }
+        let groups = read_all_groups(cluster, &|_| true, timeout).await;
 
         let mut commits = Self::default();
-        for response in join_all(requests).await {
-            for (group, offsets) in response.map_err(Unknown::of)?.offsets {
-                match offsets {
-                    Ok(offsets) => {
-                        for (name, committed) in offsets {
-                            let groups = commits.by_topic.entry(name.topic).or_default();
-                            let of_group = groups.entry(Arc::clone(&group)).or_default();
-                            of_group.insert(name.partition, committed.offset);
-                        }
+        for (group, offsets) in groups.map_err(Unknown::of)?.offsets {
+            match offsets {
+                Ok(offsets) => {
+                    for (name, committed) in offsets {
+                        let groups = commits.by_topic.entry(name.topic).or_default();
+                        let of_group = groups.entry(Arc::clone(&group)).or_default();
+                        of_group.insert(name.partition, committed.offset);
                     }
-                    Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => commits.hidden.push(group),
-                    // The group was deleted after the listing.
-                    Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
-                    Err(code) => {
-                        let side = cluster.side();
-                        return Err(Unknown::GroupError { side, group, code });
-                    }
+                }
+                Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => commits.hidden.push(group),
+                // The group was deleted after the listing.
+                Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
+                Err(code) => {
+                    let side = cluster.side();
+                    return Err(Unknown::GroupError { side, group, code });
                 }
             }
         }

@@ -12,10 +12,10 @@ use truemirror_domain::failover::forecast::{Repeat, repeated};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::consumer_groups::listing::read_all_groups;
 use truemirror_kafka::consumer_groups::offsets::{
     BrokerGroups, Committed, GroupOffsets, Logs, coordinators, read_offsets_at,
 };
-use truemirror_sync::groups::read_all;
 use truemirror_sync::jobs::context::MirrorContext;
 
 /// Reads the commits of the selected groups at both clusters, and compares them. `copies` has the
@@ -27,20 +27,8 @@ pub(super) async fn read_repeats(
     request_timeout: Duration,
 ) -> Result<Vec<Repeat>, String> {
     let is_selected = |group: &str| filter.matches(group);
-    let responses = read_all(&context.source, is_selected, request_timeout).await;
-
-    let mut at_source = BrokerGroups::default();
-    for (broker, response) in responses {
-        let groups = response.map_err(|error| {
-            format!(
-                "groups of broker {broker} at {}: {}",
-                context.source.name(),
-                chain(&error)
-            )
-        })?;
-        at_source.offsets.extend(groups.offsets);
-        at_source.shares.extend(groups.shares);
-    }
+    let at_source = read_all_groups(&context.source, &is_selected, request_timeout).await;
+    let at_source = at_source.map_err(|error| format!("{}: {error}", context.source.name()))?;
     if at_source.offsets.is_empty() {
         return Ok(Vec::new());
     }

@@ -5,19 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join_all};
+use futures::future::OptionFuture;
 use tokio::time::sleep;
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::consumer_groups::offsets::{GroupCallError, has_members, list_groups};
+use truemirror_kafka::consumer_groups::listing::{groups_with_members, read_all_groups};
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::transactions;
-use truemirror_sync::groups::read_all;
 use truemirror_wire::api::producers::ProducerState;
 
 use super::context::Switcher;
@@ -134,41 +132,26 @@ impl Switcher {
     ) -> Result<Vec<String>, String> {
         let name = cluster.name();
         let request_timeout = self.context().request_timeout;
-        let error_text = |error: GroupCallError| chain(&error).to_string();
+        let reading = async {
+            let active = groups_with_members(cluster, request_timeout).await?;
+            read_all_groups(cluster, &|group| active.contains(group), request_timeout).await
+        };
+        let groups = reading.await.map_err(|error| error.to_string())?;
 
-        let brokers: Vec<_> = cluster.leaders().brokers.keys().copied().collect();
-        let requests = brokers.into_iter().map(|broker| async move {
-            let connection = cluster.broker(broker, Lane::Groups).await?;
-            list_groups(&connection, request_timeout).await
-        });
-        let mut active_groups: BTreeSet<String> = BTreeSet::new();
-        for groups in join_all(requests).await {
-            let groups = groups.map_err(error_text)?.into_iter().filter(has_members);
-            active_groups.extend(groups.map(|group| group.group_id.as_str().to_owned()));
-        }
-
-        let responses = read_all(
-            cluster,
-            |group| active_groups.contains(group),
-            request_timeout,
-        )
-        .await;
         let mut lines = Vec::new();
-        for (_, response) in responses {
-            for (group, offsets) in response.map_err(error_text)?.offsets {
-                let consumed_topics: BTreeSet<_> = offsets
-                    .unwrap_or_default()
-                    .into_keys()
-                    .map(|partition| partition.topic)
-                    .filter(|topic| topics.binary_search(topic).is_ok())
-                    .collect();
-                if !consumed_topics.is_empty() {
-                    let group = in_prose(&group);
-                    lines.push(format!(
-                        "group {group} has members at {name}: {}",
-                        in_words(&consumed_topics)
-                    ));
-                }
+        for (group, offsets) in groups.offsets {
+            let consumed_topics: BTreeSet<_> = offsets
+                .unwrap_or_default()
+                .into_keys()
+                .map(|partition| partition.topic)
+                .filter(|topic| topics.binary_search(topic).is_ok())
+                .collect();
+            if !consumed_topics.is_empty() {
+                let group = in_prose(&group);
+                lines.push(format!(
+                    "group {group} has members at {name}: {}",
+                    in_words(&consumed_topics)
+                ));
             }
         }
         lines.sort();

@@ -4,13 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_sync::groups::read_all;
+use truemirror_kafka::consumer_groups::listing::read_all_groups;
 
 use super::context::Switcher;
 
@@ -84,19 +83,16 @@ impl Switcher {
         selects_group: &(dyn Fn(&str) -> bool + Sync),
         topics: &[Arc<str>],
     ) -> Result<Commits, String> {
-        let responses = read_all(cluster, selects_group, self.context().request_timeout).await;
+        let groups = read_all_groups(cluster, selects_group, self.context().request_timeout).await;
 
         let mut commits = Commits::new();
-        for (_, response) in responses {
-            let groups = response.map_err(|error| chain(&error).to_string())?;
-            for (group, offsets) in groups.offsets {
-                for partition in offsets.unwrap_or_default().into_keys() {
-                    if topics.binary_search(&partition.topic).is_ok() {
-                        commits
-                            .entry(Arc::clone(&group))
-                            .or_default()
-                            .insert(partition);
-                    }
+        for (group, offsets) in groups.map_err(|error| error.to_string())?.offsets {
+            for partition in offsets.unwrap_or_default().into_keys() {
+                if topics.binary_search(&partition.topic).is_ok() {
+                    commits
+                        .entry(Arc::clone(&group))
+                        .or_default()
+                        .insert(partition);
                 }
             }
         }

@@ -3,6 +3,7 @@
 
 mod absence;
 pub mod contact;
+pub(crate) mod coordinators;
 mod error;
 mod finished_ranges;
 pub mod hindrance;
@@ -180,6 +181,8 @@ struct ClusterState {
     preferred: Mutex<Option<BrokerId>>,
     /// Another cluster has responded to the last refresh.
     is_replaced: AtomicBool,
+    /// The last listing of all topics had `__consumer_offsets`.
+    lists_consumer_offsets: AtomicBool,
     presence: Mutex<Presence>,
     sign_of_life: SignOfLife,
     tasks: TaskTracker,
@@ -250,6 +253,7 @@ impl Cluster {
             refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
+            lists_consumer_offsets: AtomicBool::default(),
             presence: Mutex::default(),
             sign_of_life: options.secured.sign_of_life().unwrap_or_default(),
             tasks,
@@ -305,6 +309,12 @@ impl Cluster {
     /// The id that the cluster gave in its first response.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.inner.cluster_id.get().cloned()
+    }
+
+    /// True if truemirror may describe `__consumer_offsets`. Otherwise each request for this topic
+    /// would add a denial to the authorizer's log.
+    pub(crate) fn lists_consumer_offsets(&self) -> bool {
+        self.inner.lists_consumer_offsets.load(Ordering::Relaxed)
     }
 
     /// All readers of share groups use the same ranges, so that a forecast and the copy of the
@@ -680,6 +690,11 @@ impl ClusterState {
 
     fn absorb(&self, metadata: &Metadata, is_for_all_topics: bool) {
         self.close_unlisted(metadata);
+        if is_for_all_topics {
+            let is_listed = metadata.topics.contains_key(coordinators::CONSUMER_OFFSETS);
+            self.lists_consumer_offsets
+                .store(is_listed, Ordering::Relaxed);
+        }
 
         self.leaders.send_if_modified(|leaders| {
             let mut lower = self

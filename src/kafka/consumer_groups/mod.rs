@@ -3,6 +3,7 @@
 
 pub mod committed;
 pub mod configs;
+pub mod listing;
 pub mod offsets;
 pub mod readers;
 pub mod share_offsets;

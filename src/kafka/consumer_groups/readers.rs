@@ -22,6 +22,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::admin::describe_groups;
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
+use crate::consumer_groups::listing::{IncompleteListing, check_coverage};
 use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
 use crate::consumer_groups::share_offsets::knows_share_groups;
 use crate::network::connection::{Connection, RequestError};
@@ -34,6 +35,8 @@ pub type Readers = BTreeMap<Arc<str>, Arc<str>>;
 pub enum ReadersError {
     #[error("no broker is known")]
     NoBroker,
+    #[error(transparent)]
+    Incomplete(#[from] IncompleteListing),
     #[error("broker {broker}: {cause}")]
     Broker {
         broker: BrokerId,
@@ -79,6 +82,9 @@ pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Read
             }
         }
     }
+    // Members go on reading for a while after their group has lost its coordinator.
+    let asked: Vec<_> = leaders.brokers.keys().copied().collect();
+    check_coverage(cluster, &asked, &[], timeout).await?;
     Ok(readers)
 }
 

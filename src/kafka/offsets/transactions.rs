@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, ListTransactionsRequest, MetadataRequest, ProducerId as Id,
+    DescribeTransactionsRequest, ListTransactionsRequest, ProducerId as Id,
 };
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::transactions::{PendingMarker, UndecidedRecords};
@@ -20,6 +19,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::log_ends::by_leader;
 use super::{PartitionError, describe_producers};
+use crate::cluster::coordinators::read_coordinators;
 use crate::cluster::tools::in_prose;
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
@@ -150,33 +150,17 @@ pub async fn pending_markers(
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(TransactionsError::Connect)?;
 
-    let topic = MetadataRequestTopic::default().with_name(Some(text(TRANSACTION_STATE)));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(false);
-    let response = connection.call(&request, timeout).await;
-    let response = response.map_err(TransactionsError::Request)?;
-
-    let brokers: Vec<_> = response
-        .brokers
-        .iter()
-        .map(|broker| BrokerId(broker.node_id.0))
-        .collect();
-
-    // The response has no partitions if the cluster never had a transaction, or if we may not
-    // describe the topic.
-    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let leaderless =
-        partitions.find(|partition| !brokers.contains(&BrokerId(partition.leader_id.0)));
-    if let Some(partition) = leaderless {
+    let found = read_coordinators(&connection, TRANSACTION_STATE, timeout).await;
+    let found = found.map_err(TransactionsError::Request)?;
+    if let Some(partition) = found.leaderless_partition {
         return Err(TransactionsError::NoCoordinator {
             side: cluster.side(),
-            partition: partition.partition_index,
+            partition,
         });
     }
 
     // The next try needs the address of a broker that has just joined.
-    let pending = pending_markers_at_each(cluster, &brokers, timeout).await;
+    let pending = pending_markers_at_each(cluster, &found.brokers, timeout).await;
     pending.inspect_err(|_| cluster.request_refresh())
 }
 

@@ -20,13 +20,14 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::{in_prose, quoted};
+use truemirror_kafka::consumer_groups::listing::GroupListing;
 use truemirror_kafka::consumer_groups::offsets::{
     Committed, GroupCallError, Logs, commit_at, is_retriable_group_error, logs, refuses_for_members,
 };
 use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{COMMITS_AT_ONCE, Offsets, OffsetsByGroup, by_topic};
-use super::read::{read_all, read_destination};
+use super::read::read_destination;
 use super::records::{Change, RoundRecords};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
@@ -173,7 +174,7 @@ pub(super) async fn take_over(
 
     // Any group can have commits in an inherited topic.
     let is_needed = |group: &str| !topics.is_empty() || waiting.contains(group);
-    let groups = read_groups(context, is_needed, stats).await;
+    let groups = read_groups(context, is_needed, &records.groups(), stats).await;
 
     let inherited = inherit(&records.all, &topics, &groups);
     records.write(inherited).await?;
@@ -224,14 +225,21 @@ fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
 async fn read_groups(
     context: &MirrorContext,
     is_needed: impl Fn(&str) -> bool + Send + Sync,
+    known: &BTreeSet<Arc<str>>,
     stats: &mut RoundStats,
 ) -> Groups {
-    let responses = read_all(&context.destination, is_needed, context.request_timeout).await;
-    let has_brokers = !responses.is_empty();
+    let failed_before = stats.failed;
+    let listing = GroupListing::read(
+        &context.destination,
+        &is_needed,
+        known,
+        context.request_timeout,
+    )
+    .await;
+    stats.note_coverage(&context.destination, &listing.coverage);
 
     let mut by_name = BTreeMap::new();
-    let failed_before = stats.failed;
-    for (broker, response) in responses {
+    for (broker, response) in listing.by_broker {
         let response = response.unwrap_or_else(|error| {
             stats.unreached(&format!("groups of destination broker {broker}"), &error);
             Default::default()
@@ -258,7 +266,7 @@ async fn read_groups(
         }
     }
 
-    let is_complete = has_brokers && stats.failed == failed_before;
+    let is_complete = stats.failed == failed_before;
     Groups {
         by_name,
         is_complete,

@@ -42,7 +42,6 @@ use truemirror_coordinator::Upstream;
 
 pub use self::last_round::LastRound;
 use self::last_round::{LastRoundRequest, gather_requests};
-pub use self::read::read_all;
 use self::round::OffsetCopy;
 use self::scope::Scope;
 pub use self::switch_rounds::{SwitchRoundRequest, SwitchRounds};

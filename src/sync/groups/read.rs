@@ -9,27 +9,12 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{
-    BrokerGroups, GroupCallError, coordinators, has_members, list_groups, read_groups_at,
-    read_offsets_at,
+    BrokerGroups, GroupCallError, coordinators, has_members, list_groups, read_offsets_at,
 };
 
 use super::offsets::DestinationGroup;
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
-
-/// By broker: its selected groups with their offsets.
-pub async fn read_all(
-    cluster: &Cluster,
-    is_selected: impl Fn(&str) -> bool + Send + Sync,
-    timeout: Duration,
-) -> Vec<(BrokerId, Result<BrokerGroups, GroupCallError>)> {
-    let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
-    let requests = brokers
-        .iter()
-        .map(|broker| read_groups_at(cluster, *broker, &is_selected, timeout));
-    let responses = join_all(requests).await;
-    brokers.into_iter().zip(responses).collect()
-}
 
 /// For each of these brokers of the destination: its groups, and whether they have members.
 pub(super) async fn list_destination(
@@ -47,7 +32,7 @@ pub(super) async fn list_destination(
     join_all(requests).await
 }
 
-/// Like [`read_all`], but only for these groups. `shares` names the share groups.
+/// By coordinator: these groups with their offsets. `shares` names the share groups.
 pub(super) async fn read_named(
     cluster: &Cluster,
     groups: &[Arc<str>],

@@ -1,11 +1,12 @@
 //! The records about a mirror's groups during one round: read at its start, and kept up to date
 //! with its writes. Must not choose the records to write.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_coordinator::{Handle, Unavailable};
 use truemirror_domain::state_topic::group_records::{
-    GroupKey, GroupRecords, GroupValue, inherited_topics,
+    GroupKey, GroupRecords, GroupValue, all_commits, inherited_topics,
 };
 
 use crate::jobs::context::MirrorContext;
@@ -25,6 +26,13 @@ pub(crate) struct RoundRecords {
 }
 
 impl RoundRecords {
+    /// The groups for which the mirror has committed offsets.
+    pub(super) fn groups(&self) -> BTreeSet<Arc<str>> {
+        all_commits(&self.all)
+            .map(|(_, group, _)| Arc::clone(group))
+            .collect()
+    }
+
     pub(crate) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
         Ok(Self {
             all: context.states.group_records(&context.mirror).await?,

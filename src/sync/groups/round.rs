@@ -15,6 +15,7 @@ use truemirror_domain::state_topic::group_records::{
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::listing::GroupListing;
 
 use super::carry::Carrier;
 use super::choice::Choice;
@@ -24,7 +25,7 @@ use super::deleted::SeenCommits;
 use super::idle::IdleGroups;
 use super::inherited;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
-use super::read::{self, read_all};
+use super::read;
 use super::records::RoundRecords;
 use super::same_logs::SameLogs;
 use super::scope::Scope;
@@ -52,6 +53,8 @@ pub(super) struct OffsetCopy {
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     pub(super) shares: BTreeSet<Arc<str>>,
+    /// The source's groups in the last complete listing; `None` before the first one.
+    listed_groups: Option<BTreeSet<Arc<str>>>,
     /// See [`RoundStats::has_uncopied_commits`]. The age of these commits is unknown.
     has_uncopied_commits: bool,
     logged_others: bool,
@@ -72,6 +75,7 @@ impl OffsetCopy {
             started_at: Instant::now(),
             swept_at: Instant::now(),
             shares: BTreeSet::new(),
+            listed_groups: None,
             has_uncopied_commits: false,
             logged_others: false,
         }
@@ -144,6 +148,7 @@ impl OffsetCopy {
         if !self.context.states.coordinates(&self.context.mirror) {
             self.ours = OurOffsets::new();
             self.same_logs = SameLogs::default();
+            self.listed_groups = None;
             self.idle = IdleGroups::default();
             self.commit_wait = CommitWait::new(&self.settings);
             self.context.jobs.rest(JobName::Groups);
@@ -209,7 +214,7 @@ impl OffsetCopy {
             return Ok(took_over);
         }
 
-        let mut at_source = self.read_source(scope, &copies, stats).await;
+        let mut at_source = self.read_source(scope, &copies, &records, stats).await;
         if asks_all_groups {
             inherited::leave_to_copy(&mut records, &at_source).await?;
             self.follow_deletions(&copies, &at_source, &records, stats)
@@ -385,15 +390,12 @@ impl OffsetCopy {
         let mut existing = None;
         if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
             self.swept_at = Instant::now();
-            let brokers = self.context.destination.leaders();
-            let listed =
-                read::list_destination(&self.context, brokers.brokers.keys().copied()).await;
-            existing = listed.into_iter().collect::<Result<Vec<_>, _>>().ok();
+            existing = self.existing_groups(&records.groups()).await;
         }
-
         let is_gone = |group: &Arc<str>| {
-            let brokers = existing.as_ref();
-            brokers.is_some_and(|brokers| !brokers.iter().any(|groups| groups.contains_key(group)))
+            existing
+                .as_ref()
+                .is_some_and(|existing| !existing.contains(group))
         };
 
         let given_back = self
@@ -412,13 +414,26 @@ impl OffsetCopy {
         records.write(removals.collect()).await
     }
 
+    /// Those of `groups` that the destination has; `None` unless all of its coordinators respond.
+    async fn existing_groups(&self, groups: &BTreeSet<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
+        let is_wanted = |group: &str| groups.contains(group);
+        let limit = self.context.request_timeout;
+        let listing =
+            GroupListing::read(&self.context.destination, &is_wanted, groups, limit).await;
+
+        let listed = listing.complete().ok()?.offsets.into_iter();
+        Some(listed.map(|(group, _)| group).collect())
+    }
+
     /// The offsets that the source's groups have committed for these partitions.
     async fn read_source(
         &mut self,
         scope: &Scope,
         copies: &Copies,
+        records: &RoundRecords,
         stats: &mut RoundStats,
     ) -> OffsetsByGroup {
+        let failed_before = stats.failed;
         let source = &self.context.source;
         let limit = self.context.request_timeout;
         let mut responses = if let Scope::Busy(groups) = scope {
@@ -426,9 +441,11 @@ impl OffsetCopy {
             read::read_named(source, &groups, &self.shares, limit, stats).await
         } else {
             let is_selected = |group: &str| self.settings.filter.matches(group);
-            let responses = read_all(source, is_selected, limit).await;
+            let known = self.listed_groups.get_or_insert_with(|| records.groups());
+            let listing = GroupListing::read(source, &is_selected, known, limit).await;
+            stats.note_coverage(source, &listing.coverage);
             self.shares.clear();
-            responses
+            listing.by_broker
         };
         self.carrier.sort_out(&self.context, &mut responses).await;
 
@@ -482,6 +499,9 @@ impl OffsetCopy {
             }
         }
 
+        if matches!(scope, Scope::All) && stats.failed == failed_before {
+            self.listed_groups = Some(at_source.keys().cloned().collect());
+        }
         stats.groups = at_source.len();
         at_source
     }

@@ -10,6 +10,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::listing::IncompleteListing;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, is_retriable_group_error};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -176,6 +177,21 @@ impl RoundStats {
             });
         }
         self.without_response(what, error);
+    }
+
+    /// Counts a listing that may be missing groups.
+    pub(super) fn note_coverage(
+        &mut self,
+        cluster: &Cluster,
+        coverage: &Result<(), IncompleteListing>,
+    ) {
+        match coverage {
+            Ok(()) => {}
+            Err(IncompleteListing::CoordinatorsUnknown(error)) => {
+                self.unreached("coordinators of groups", error)
+            }
+            Err(error) => self.note_retriable(format!("on {}, {error}", cluster.name())),
+        }
     }
 
     pub(super) fn without_response(&mut self, what: &str, error: &(dyn Error + 'static)) {

@@ -5,18 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::future::join_all;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
 use truemirror_domain::state_topic::group_records::{
     GroupRecords, OffsetsByPartition, all_commits, inherited_topics, keep_lower, own_commits,
 };
-use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::consumer_groups::offsets::{
-    Committed, GroupCallError, GroupOffsets, Logs, has_members, list_groups, logs, read_groups,
-    read_groups_at,
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::consumer_groups::listing::{
+    GroupListing, groups_with_members, read_all_groups,
 };
+use truemirror_kafka::consumer_groups::offsets::{Committed, GroupOffsets, Logs, logs};
 use truemirror_kafka::consumer_groups::share_offsets::knows_share_groups;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -203,18 +201,25 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
     }
 
     let connected = pair.source;
-    let requests = connected.metadata.brokers.keys().map(async |broker| {
-        let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
-        read_groups_at(&connected.cluster, *broker, is_selected, connected.timeout).await
-    });
+    let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
+    let listing = GroupListing::read(
+        &connected.cluster,
+        &is_selected,
+        &BTreeSet::new(),
+        connected.timeout,
+    )
+    .await;
     let is_mirrored = |name: &TopicPartition| {
         let topic = topics.get(&name.topic);
         topic.is_some_and(|topic| topic.is_mirrored() && name.partition < topic.partitions)
     };
 
     let mut groups = AtSource::default();
-    let brokers = connected.metadata.brokers.keys();
-    for (broker, response) in brokers.zip(join_all(requests).await) {
+    if let Err(error) = listing.coverage {
+        let message = format!("on {}, {error}", connected.name());
+        groups.rows.push(pair.note(WHAT, Action::Unknown, message));
+    }
+    for (broker, response) in listing.by_broker {
         let response = match response {
             Ok(response) => response,
             Err(error) => {
@@ -263,51 +268,23 @@ async fn at_destination(
     connected: &Connected,
     is_needed: impl Fn(&str) -> bool + Sync,
 ) -> Result<AtDestination, String> {
-    let requests = connected.metadata.brokers.keys().map(async |broker| {
-        let response = of_broker(connected, *broker, &is_needed).await;
-        response.map_err(|error| {
-            format!(
-                "groups of broker {broker} of {}: {}",
-                connected.name(),
-                chain(&error)
-            )
-        })
-    });
+    let (listed, active) = tokio::try_join!(
+        read_all_groups(&connected.cluster, &is_needed, connected.timeout),
+        groups_with_members(&connected.cluster, connected.timeout)
+    )
+    .map_err(|error| format!("{}: {error}", connected.name()))?;
 
-    let mut merged = AtDestination {
-        groups: BTreeMap::new(),
-        knows_shares: true,
-    };
-    for response in join_all(requests).await {
-        let response = response?;
-        merged.groups.extend(response.groups);
-        merged.knows_shares &= response.knows_shares;
-    }
-    Ok(merged)
-}
-
-async fn of_broker(
-    connected: &Connected,
-    broker: BrokerId,
-    is_needed: impl Fn(&str) -> bool + Send,
-) -> Result<AtDestination, GroupCallError> {
-    let connection = connected.cluster.broker(broker, Lane::Groups).await?;
-    let listed = list_groups(&connection, connected.timeout).await?;
-    let active = listed.iter().filter(|group| has_members(group));
-    let active: BTreeSet<&str> = active.map(|group| group.group_id.as_str()).collect();
-
-    let response = read_groups(&connection, is_needed, connected.timeout).await?;
-    let groups = response.offsets.into_iter().map(|(name, offsets)| {
-        let has_members = active.contains(&*name);
+    let groups = listed.offsets.into_iter().map(|(name, offsets)| {
         let group = DestinationGroup {
-            has_members,
+            has_members: active.contains(&name),
             offsets,
         };
         (name, group)
     });
+    let mut brokers = connected.brokers.iter();
     Ok(AtDestination {
         groups: groups.collect(),
-        knows_shares: knows_share_groups(&connection),
+        knows_shares: brokers.all(|(_, connection)| knows_share_groups(connection)),
     })
 }
 

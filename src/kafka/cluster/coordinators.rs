@@ -1,0 +1,53 @@
+//! Finds the coordinators of groups or of transactions, which are the leaders of an internal topic.
+//! Must not create that topic.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::api::admin::text;
+
+use crate::network::connection::{Connection, RequestError};
+
+pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+
+pub(crate) struct Coordinators {
+    /// All running brokers.
+    pub(crate) brokers: Vec<BrokerId>,
+    /// Empty if the topic does not exist, or if truemirror may not describe it.
+    pub(crate) leaders: BTreeSet<BrokerId>,
+    /// No broker lists the groups or transactions of this partition, and none reports an error.
+    pub(crate) leaderless_partition: Option<i32>,
+}
+
+pub(crate) async fn read_coordinators(
+    connection: &Connection,
+    internal_topic: &str,
+    timeout: Duration,
+) -> Result<Coordinators, RequestError> {
+    let topic = MetadataRequestTopic::default().with_name(Some(text(internal_topic)));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false);
+    let response = connection.call(&request, timeout).await?;
+
+    let brokers = response.brokers.iter();
+    let mut found = Coordinators {
+        brokers: brokers.map(|broker| BrokerId(broker.node_id.0)).collect(),
+        leaders: BTreeSet::new(),
+        leaderless_partition: None,
+    };
+    for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        let leader = BrokerId(partition.leader_id.0);
+        if found.brokers.contains(&leader) {
+            found.leaders.insert(leader);
+        } else {
+            found
+                .leaderless_partition
+                .get_or_insert(partition.partition_index);
+        }
+    }
+    Ok(found)
+}
