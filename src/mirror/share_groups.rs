@@ -12,6 +12,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_share_groups};
+use truemirror_kafka::consumer_groups::share_lanes::slow_lane;
 use truemirror_kafka::consumer_groups::share_offsets::share_group_topics;
 
 use crate::timed_cluster::TimedCluster;
@@ -116,5 +117,6 @@ async fn topics_at(
     if groups.is_empty() {
         return Ok(Some(Vec::new()));
     }
+    let connection = slow_lane(cluster, broker).await?;
     Ok(share_group_topics(&connection, &groups, timeout).await?)
 }

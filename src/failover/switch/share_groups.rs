@@ -11,6 +11,7 @@ use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_share_groups};
+use truemirror_kafka::consumer_groups::share_lanes::slow_lane;
 use truemirror_kafka::consumer_groups::share_progress::{GroupProgress, read_share_progress};
 
 use super::context::Switcher;
@@ -50,6 +51,11 @@ impl Switcher {
             let connection = source.broker(broker, Lane::Groups).await?;
             let mut groups = list_share_groups(&connection, timeout).await?;
             groups.retain(|group| self.group_filter.matches(group));
+            if groups.is_empty() {
+                return Ok(ProgressByGroup::new());
+            }
+
+            let connection = slow_lane(source, broker).await?;
             let progress = read_share_progress(source, &connection, &groups, timeout).await?;
             Ok::<_, GroupCallError>(progress)
         });

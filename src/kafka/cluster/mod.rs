@@ -176,6 +176,7 @@ struct ClusterState {
     interest: Mutex<Vec<Arc<str>>>,
     lower_epochs: Mutex<LowerEpochs>,
     finished_ranges: Mutex<FinishedRanges>,
+    slow_share_groups: Mutex<BTreeSet<Arc<str>>>,
     refresh_requested: Notify,
     /// The broker that has responded when another one did not.
     preferred: Mutex<Option<BrokerId>>,
@@ -250,6 +251,7 @@ impl Cluster {
             interest: Mutex::default(),
             lower_epochs: Mutex::default(),
             finished_ranges: Mutex::default(),
+            slow_share_groups: Mutex::default(),
             refresh_requested: Notify::new(),
             preferred: Mutex::default(),
             is_replaced: AtomicBool::default(),
@@ -322,6 +324,20 @@ impl Cluster {
     pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
         let ranges = self.inner.finished_ranges.lock();
         ranges.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The share groups whose last request has timed out.
+    pub(crate) fn slow_share_groups(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
+        let groups = self.inner.slow_share_groups.lock();
+        groups.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn broker_on(
+        &self,
+        id: BrokerId,
+        lane: PoolLane,
+    ) -> Result<Connection, ConnectError> {
+        self.inner.broker(id, lane).await
     }
 
     /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a

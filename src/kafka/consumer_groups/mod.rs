@@ -6,5 +6,6 @@ pub mod configs;
 pub mod listing;
 pub mod offsets;
 pub mod readers;
+pub mod share_lanes;
 pub mod share_offsets;
 pub mod share_progress;

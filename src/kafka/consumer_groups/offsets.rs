@@ -15,7 +15,6 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::groups::{GroupKind, group_kind};
-use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
@@ -24,10 +23,10 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 pub use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
+use crate::consumer_groups::share_lanes::read_share_offsets;
 use crate::consumer_groups::share_offsets::{
-    alter_share_offsets, as_commits, fetch_share_offsets, knows_share_groups,
+    alter_share_offsets, fetch_share_offsets, knows_share_groups,
 };
-use crate::consumer_groups::share_progress::read_share_progress;
 use crate::network::connect::ConnectError;
 use crate::network::connection::{Connection, RequestError};
 use crate::offsets::OffsetKind;
@@ -160,27 +159,9 @@ pub async fn read_groups_at(
 ) -> Result<BrokerGroups, GroupCallError> {
     let connection = cluster.broker(broker, Lane::Groups).await?;
     let mut groups = read_consumer_groups(&connection, is_selected, timeout).await?;
-    let shares = read_share_offsets(cluster, &connection, &groups.shares, timeout).await?;
+    let shares = read_share_offsets(cluster, broker, &groups.shares, timeout).await;
     groups.offsets.extend(shares);
     Ok(groups)
-}
-
-/// The offsets of share groups. A source gives the positions that are to be copied. A destination
-/// gives its start offsets, because only these are set there.
-#[truemirror_host::boxed]
-async fn read_share_offsets(
-    cluster: &Cluster,
-    coordinator: &Connection,
-    groups: &[Arc<str>],
-    timeout: Duration,
-) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    match cluster.side() {
-        Side::Source => {
-            let groups = read_share_progress(cluster, coordinator, groups, timeout).await?;
-            Ok(as_commits(groups, |progress| progress.position))
-        }
-        Side::Destination => fetch_share_offsets(coordinator, groups, timeout).await,
-    }
 }
 
 /// The selected groups of a broker. The share groups among them have no offsets yet.
@@ -260,7 +241,7 @@ pub async fn read_offsets_at(
 
     let mut offsets = read_offsets(&connection, &consumers, &[], timeout).await?;
     if knows_share_groups(&connection) {
-        offsets.extend(read_share_offsets(cluster, &connection, &shares, timeout).await?);
+        offsets.extend(read_share_offsets(cluster, coordinator, &shares, timeout).await);
     }
     Ok(offsets)
 }

@@ -24,6 +24,7 @@ use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 use crate::consumer_groups::listing::{IncompleteListing, check_coverage};
 use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
+use crate::consumer_groups::share_lanes::read_share_offsets;
 use crate::consumer_groups::share_offsets::knows_share_groups;
 use crate::network::connection::{Connection, RequestError};
 
@@ -155,7 +156,8 @@ async fn readers_at(
     committing_groups.extend(active.kip_848);
 
     // A commit counts too, because a group has no assignment during a rebalance.
-    let commits = read_offsets(&connection, &committing_groups, &active.shares, timeout).await?;
+    let mut commits = read_offsets(&connection, &committing_groups, &[], timeout).await?;
+    commits.extend(read_share_offsets(cluster, broker, &active.shares, timeout).await);
     for (group, offsets) in commits {
         let partitions = unless_refused(&group, offsets)?.into_keys();
         readers.extend(partitions.map(|partition| (partition.topic, Arc::clone(&group))));

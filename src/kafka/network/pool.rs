@@ -64,6 +64,10 @@ pub(crate) enum PoolLane {
     Mutations,
     /// Questions whether the cluster lives, while another connection is muted.
     Pulse,
+    /// The offsets of share groups, for which a broker waits for other coordinators.
+    ShareGroups,
+    /// Requests about share groups that may take long.
+    SlowShareGroups,
 }
 
 impl From<Lane> for PoolLane {

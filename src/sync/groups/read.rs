@@ -44,7 +44,8 @@ pub(super) async fn read_named(
         return Vec::new();
     }
 
-    let located = match coordinators(cluster, groups, limit).await {
+    // A missed short deadline would close the connection that all other jobs share.
+    let located = match coordinators(cluster, groups, cluster.options().request_timeout).await {
         Ok(located) => located,
         Err(error) => {
             stats.unreached("coordinators of groups", &error);

@@ -37,6 +37,13 @@ use crate::jobs::source_topics::{topic_ids, unchanged};
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 
+/// A periodic round goes on without a coordinator of the source that takes longer for a response.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After so many incomplete listings in a row, one round waits for the whole request timeout. The
+/// groups of a coordinator that is always slow are then copied too.
+const SHORT_WAITS: u32 = 5;
+
 /// The job that copies the committed offsets of one mirror.
 pub(super) struct OffsetCopy {
     pub(super) context: MirrorContext,
@@ -55,6 +62,8 @@ pub(super) struct OffsetCopy {
     pub(super) shares: BTreeSet<Arc<str>>,
     /// The source's groups in the last complete listing; `None` before the first one.
     listed_groups: Option<BTreeSet<Arc<str>>>,
+    /// The incomplete listings since the last complete one, or since the last long wait.
+    short_waits: u32,
     /// See [`RoundStats::has_uncopied_commits`]. The age of these commits is unknown.
     has_uncopied_commits: bool,
     logged_others: bool,
@@ -76,6 +85,7 @@ impl OffsetCopy {
             swept_at: Instant::now(),
             shares: BTreeSet::new(),
             listed_groups: None,
+            short_waits: 0,
             has_uncopied_commits: false,
             logged_others: false,
         }
@@ -425,6 +435,15 @@ impl OffsetCopy {
         Some(listed.map(|(group, _)| group).collect())
     }
 
+    fn coordinator_timeout(&self, scope: &Scope) -> Duration {
+        let whole = self.context.request_timeout;
+        match scope {
+            Scope::All if self.short_waits == SHORT_WAITS => whole,
+            Scope::All | Scope::Busy(_) => whole.min(COORDINATOR_TIMEOUT),
+            Scope::Stopped(_) | Scope::Switching(_) => whole,
+        }
+    }
+
     /// The offsets that the source's groups have committed for these partitions.
     async fn read_source(
         &mut self,
@@ -435,7 +454,7 @@ impl OffsetCopy {
     ) -> OffsetsByGroup {
         let failed_before = stats.failed;
         let source = &self.context.source;
-        let limit = self.context.request_timeout;
+        let limit = self.coordinator_timeout(scope);
         let mut responses = if let Scope::Busy(groups) = scope {
             let groups = Vec::from_iter(groups.iter().cloned());
             read::read_named(source, &groups, &self.shares, limit, stats).await
@@ -499,8 +518,13 @@ impl OffsetCopy {
             }
         }
 
-        if matches!(scope, Scope::All) && stats.failed == failed_before {
-            self.listed_groups = Some(at_source.keys().cloned().collect());
+        match scope {
+            Scope::All if stats.failed == failed_before => {
+                self.listed_groups = Some(at_source.keys().cloned().collect());
+                self.short_waits = 0;
+            }
+            Scope::All => self.short_waits = (self.short_waits + 1) % (SHORT_WAITS + 1),
+            Scope::Busy(_) | Scope::Stopped(_) | Scope::Switching(_) => {}
         }
         stats.groups = at_source.len();
         at_source
