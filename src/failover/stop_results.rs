@@ -392,9 +392,16 @@ impl ResultJob {
         let decided_end = decided_end.min(counted.end_offset).max(start);
         let deciding = count_committed(&read.log, start, decided_end);
         let open = counted.uncopied.open.as_ref().map_or(0, Vec::len);
+
+        // If the count has ended at a record of the reverse mirror, all later ones are copies too.
+        let unreplicated =
+            (counted.end_offset == source.high_watermark).then(|| source.unreplicated());
         SourceTail {
             end_offset: counted.end_offset,
-            records: counted.uncopied.records,
+            records: unreplicated
+                .into_iter()
+                .chain([counted.uncopied.records])
+                .sum(),
             decided_records: timeout_at(deadline, deciding).await.ok().flatten(),
             open_transactions: open.try_into().unwrap_or(i32::MAX),
         }

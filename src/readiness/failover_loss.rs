@@ -116,11 +116,30 @@ impl MirrorView<'_> {
         };
         let measured = meter.measure(&logs.copies, &logs.originals).await;
 
-        self.sum_over(moving, self.source, Unknown::NoLeader, |partition| {
-            measured
+        sum_over(moving, self.source, Unknown::NoLeader, |partition| {
+            let records = measured
                 .get(partition)
-                .map_or(Count::UNKNOWN, |uncopied| uncopied.records)
+                .map_or(Count::UNKNOWN, |uncopied| uncopied.records);
+            let age = self
+                .age_of(partition)
+                .filter(|_| !self.awaits_replica(partition, logs));
+            Loss::new(records, age, Unknown::NoLeader)
         })
+    }
+
+    fn age_of(&self, partition: &TopicPartition) -> Option<Duration> {
+        self.observations.get(partition)?.age
+    }
+
+    /// True if a missing replica may hold the source's high watermark back. The owner measures the
+    /// age by that offset, so the records above it can be older.
+    fn awaits_replica(&self, partition: &TopicPartition, logs: &BothLogs) -> bool {
+        let topic = self.source.listed_topic(&partition.topic);
+        let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+        let log = logs.originals.get(partition);
+
+        listed.is_some_and(|listed| listed.isr.len() < listed.replicas.len())
+            && log.is_some_and(|log| log.log_end > log.high_watermark)
     }
 
     /// Nobody can count the records of a silent source, but the owners know the age of the copies.
@@ -142,29 +161,33 @@ impl MirrorView<'_> {
             return Loss::unknown(Unknown::SourceSilent);
         }
 
-        let of_copies = self.sum_over(moving, self.destination, Unknown::SourceSilent, |_| {
-            Count::UNKNOWN
-        });
+        let of_copies = sum_over(
+            moving,
+            self.destination,
+            Unknown::SourceSilent,
+            |partition| {
+                Loss::new(
+                    Count::UNKNOWN,
+                    self.age_of(partition),
+                    Unknown::SourceSilent,
+                )
+            },
+        );
         of_copies.with_unlisted(self.inspector.mirror.metadata_refresh_interval)
     }
+}
 
-    /// The loss in the partitions that one cluster lists for these topics. A topic without
-    /// partitions there is unknown.
-    fn sum_over(
-        &self,
-        topics: &BTreeSet<Arc<str>>,
-        facts: &ClusterFacts<'_>,
-        reason: Unknown,
-        records_of: impl Fn(&TopicPartition) -> Count,
-    ) -> Loss {
-        let loss_of_partition = |partition: &TopicPartition| {
-            let age = self.observations.get(partition).and_then(|seen| seen.age);
-            Loss::new(records_of(partition), age, reason)
-        };
-        let loss_of_topic = |topic| match listed_partitions(facts, topic).as_slice() {
-            [] => Loss::unknown(reason),
-            partitions => partitions.iter().map(loss_of_partition).sum(),
-        };
-        topics.iter().map(loss_of_topic).sum()
-    }
+/// The loss in the partitions that one cluster lists for these topics. A topic without partitions
+/// there is unknown.
+fn sum_over(
+    topics: &BTreeSet<Arc<str>>,
+    facts: &ClusterFacts<'_>,
+    reason: Unknown,
+    loss_of: impl Fn(&TopicPartition) -> Loss,
+) -> Loss {
+    let loss_of_topic = |topic| match listed_partitions(facts, topic).as_slice() {
+        [] => Loss::unknown(reason),
+        partitions => partitions.iter().map(&loss_of).sum(),
+    };
+    topics.iter().map(loss_of_topic).sum()
 }

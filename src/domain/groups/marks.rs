@@ -2,8 +2,11 @@
 //! copies have reached. Must not read a cluster, nor know the commits.
 //!
 //! An application commits its input after its output was acknowledged. So the output lies below
-//! the high watermarks that are read after the commit: the *marks* of this commit. If a commit is
+//! the log ends that are read after the commit: the *marks* of this commit. If a commit is
 //! written only when all copies have reached its marks, a failover repeats work and skips none.
+//!
+//! The high watermarks would not do: a leader acknowledges `acks=1` at its log end, and its high
+//! watermark stands still while a replica is missing.
 //!
 //! truemirror does not know the outputs of a group, so one partition holds back the commits of all
 //! groups. To bound that, a partition can be *released*: commits then *pass* its marks, and its
@@ -40,7 +43,7 @@ struct Behind<T> {
 struct Mark<T> {
     /// When the commits of this mark were read.
     read_at: T,
-    /// `None` until the source has answered. A later high watermark serves too, because it is not
+    /// `None` until the source has answered. A later log end serves too, because it is not
     /// lower.
     offset: Option<i64>,
 }
@@ -73,7 +76,7 @@ impl<T: Copy + Ord> Marks<T> {
         self.behind.keys()
     }
 
-    /// The partitions whose high watermark must be read.
+    /// The partitions whose log end must be read.
     pub fn unread(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.behind.iter();
         partitions
@@ -103,7 +106,7 @@ impl<T: Copy + Ord> Marks<T> {
     }
 
     /// An earlier process has passed unknown marks of the partition. None of them lies above the
-    /// next high watermark.
+    /// next log end.
     pub fn expect_passed(&mut self, name: &TopicPartition, now: T) {
         let behind = self.with_new_mark(name, now);
         behind.released_until = Some(now);
@@ -129,14 +132,14 @@ impl<T: Copy + Ord> Marks<T> {
         behind
     }
 
-    /// Takes a high watermark of the source that was requested after the last expected mark.
-    pub fn set_high_watermark(&mut self, name: &TopicPartition, high_watermark: i64) {
+    /// Takes a log end of the source that was requested after the last expected mark.
+    pub fn set_log_end(&mut self, name: &TopicPartition, log_end: i64) {
         let marks = self.behind.get_mut(name).map(|behind| &mut behind.marks);
         for mark in marks.into_iter().flatten() {
             // A source that has lost its tail ends below its earlier marks, which no copy can
             // reach then.
-            let offset = mark.offset.unwrap_or(high_watermark);
-            mark.offset = Some(offset.min(high_watermark));
+            let offset = mark.offset.unwrap_or(log_end);
+            mark.offset = Some(offset.min(log_end));
         }
     }
 
@@ -157,7 +160,7 @@ impl<T: Copy + Ord> Marks<T> {
     }
 
     /// The partition is in its first copy, or gets no records. It holds nothing back, and a repair
-    /// can replace its log, so its high watermark is read again later.
+    /// can replace its log, so its log end is read again later.
     pub fn set_exempt(&mut self, name: &TopicPartition) {
         if let Some(behind) = self.behind.get_mut(name) {
             behind.is_exempt = true;
@@ -216,12 +219,12 @@ mod tests {
     fn round(
         marks: &mut Marks<u32>,
         now: u32,
-        high_watermark: Option<i64>,
+        log_end: Option<i64>,
         copy_end: Option<i64>,
     ) -> (Option<u32>, bool) {
         marks.expect(&output(), now);
-        if let Some(high_watermark) = high_watermark {
-            marks.set_high_watermark(&output(), high_watermark);
+        if let Some(log_end) = log_end {
+            marks.set_log_end(&output(), log_end);
         }
         match copy_end {
             Some(end) => marks.set_copy_end(&output(), end),
@@ -235,8 +238,8 @@ mod tests {
     #[test]
     fn a_partition_holds_commits_back_up_to_the_limit_and_then_until_it_has_caught_up() {
         let mut marks = Marks::default();
-        // (case, time, high watermark, end of the copy, oldest waiting commits, is named)
-        for (case, now, high_watermark, copy_end, waiting_from, is_named) in [
+        // (case, time, log end, end of the copy, oldest waiting commits, is named)
+        for (case, now, log_end, copy_end, waiting_from, is_named) in [
             ("equal logs", 0, Some(10), Some(10), None, false),
             ("a lag", 1, Some(20), Some(15), Some(1), false),
             ("a steady lag", 2, Some(30), Some(25), Some(2), false),
@@ -266,7 +269,7 @@ mod tests {
             ("resumed", 69, Some(95), Some(90), None, true),
             ("caught up again", 70, Some(99), Some(95), Some(70), false),
         ] {
-            let outcome = round(&mut marks, now, high_watermark, copy_end);
+            let outcome = round(&mut marks, now, log_end, copy_end);
             assert_eq!(outcome, (waiting_from, is_named), "{case}");
         }
     }
@@ -301,9 +304,9 @@ mod tests {
                 copy_end = source_end.min(copy_end + copied);
                 output_ends.push((now, source_end));
 
-                let high_watermark = (fault > 3).then_some(source_end);
+                let log_end = (fault > 3).then_some(source_end);
                 let shown_end = (fault != 39).then_some(copy_end);
-                let (waiting_from, is_named) = round(&mut marks, now, high_watermark, shown_end);
+                let (waiting_from, is_named) = round(&mut marks, now, log_end, shown_end);
 
                 let written = output_ends
                     .iter()

@@ -8,9 +8,10 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
-use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogEnd, LogStart};
 use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
 
 /// The start and the high watermark of each copy whose leader has responded.
@@ -25,9 +26,16 @@ pub struct SourceOffsets {
     pub log_start: i64,
     pub last_stable: i64,
     pub high_watermark: i64,
+    /// The leader has acknowledged the records of `acks=1` up to this offset.
+    pub log_end: i64,
 }
 
 impl SourceOffsets {
+    /// The records above the high watermark. No client can read them, so only their offsets count.
+    pub fn unreplicated(self) -> Count {
+        Count::up_to(self.log_end.saturating_sub(self.high_watermark).max(0))
+    }
+
     /// The offsets of the source behind a copy with this end.
     pub(super) fn behind(self, copy_end: i64) -> Range<i64> {
         // A copy is ahead of the last stable offset if the source has lost its tail.
@@ -58,22 +66,26 @@ pub async fn read_originals(
     partitions: &[TopicPartition],
     time_limit: Duration,
 ) -> Originals {
-    // The high watermark comes first, so the last stable offset is not lower than it was then.
+    // The highest offsets come first, so records that arrive in between look neither unreplicated
+    // nor undecided.
     let logs = read(
         source,
         partitions,
-        [HighWatermark, LogStart, LastStable],
+        [LogEnd, HighWatermark, LogStart, LastStable],
         time_limit,
     )
     .await;
-    logs.map(|(partition, [high_watermark, log_start, last_stable])| {
-        let offsets = SourceOffsets {
-            log_start,
-            last_stable,
-            high_watermark,
-        };
-        (partition, offsets)
-    })
+    logs.map(
+        |(partition, [log_end, high_watermark, log_start, last_stable])| {
+            let offsets = SourceOffsets {
+                log_start,
+                last_stable,
+                high_watermark,
+                log_end,
+            };
+            (partition, offsets)
+        },
+    )
     .collect()
 }
 
@@ -173,6 +185,7 @@ mod tests {
                 log_start,
                 last_stable,
                 high_watermark,
+                log_end: high_watermark,
             };
             assert_eq!(source.behind(copy_end), expected, "{case}");
         }

@@ -104,7 +104,9 @@ impl LossMeter<'_> {
         let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
             let is_confirmed = confirmed.contains(&pair.partition);
             let unmatched = self.count_unmatched(&pair, is_confirmed, deadline).await;
-            uncopied.records = [uncopied.records, unmatched].into_iter().sum();
+            uncopied.records = [uncopied.records, pair.source.unreplicated(), unmatched]
+                .into_iter()
+                .sum();
             (pair.partition, uncopied)
         });
         comparisons.buffer_unordered(READ_AT_ONCE).collect().await

@@ -98,7 +98,7 @@ fn recorded_end(context: &MirrorContext, key: &MirrorPartition) -> i64 {
     of_history.or_else(of_stop).unwrap_or(0)
 }
 
-/// Reads the high watermarks that `marks` lacks. Returns false if the source has not given all.
+/// Reads the source's log ends that `marks` lacks. Returns false if the source has not given all.
 pub(super) async fn read_marks(
     context: &MirrorContext,
     states: &CopyStates,
@@ -109,11 +109,11 @@ pub(super) async fn read_marks(
 
     // A partition that the source no longer has holds no record for a copy.
     let absent = absent_partitions(&context.source, &unread).await;
-    let mut ends = high_watermarks(&context.source, &unread).await;
+    let mut ends = read_ends(&context.source, &unread, OffsetKind::LogEnd).await;
     ends.extend(absent.into_iter().map(|name| (name, 0)));
 
     for (name, end) in &ends {
-        marks.set_high_watermark(name, *end);
+        marks.set_log_end(name, *end);
     }
     ends.len() == unread.len()
 }
@@ -151,7 +151,7 @@ pub(super) async fn read_copy_ends(
     let is_running =
         |name: &&TopicPartition| matches!(states.get(*name), Some(CopyState::Running { .. }));
     let running: Vec<_> = marks.partitions().filter(is_running).cloned().collect();
-    let ends = high_watermarks(&context.destination, &running).await;
+    let ends = read_ends(&context.destination, &running, OffsetKind::HighWatermark).await;
 
     // A stop can have begun during the requests, and its control record is no copy.
     *states = copy_states(context, left_out);
@@ -170,14 +170,14 @@ pub(super) async fn read_copy_ends(
     ends.len() == running.len()
 }
 
-/// Leaves out a partition whose leader does not give its high watermark in time.
-async fn high_watermarks(
+/// Leaves out a partition whose leader does not respond in time.
+async fn read_ends(
     cluster: &Cluster,
     names: &[TopicPartition],
+    kind: OffsetKind,
 ) -> BTreeMap<TopicPartition, i64> {
     let request_timeout = cluster.options().request_timeout;
-    let kinds = [OffsetKind::HighWatermark];
-    let log_ends = LogEnds::new(cluster, Lane::Groups, request_timeout, kinds);
+    let log_ends = LogEnds::new(cluster, Lane::Groups, request_timeout, [kind]);
 
     let leaders = by_leader(cluster, names);
     let requests = leaders
