@@ -94,7 +94,10 @@ pub(crate) struct Partition {
     first_offset: i64,
     /// On the way back of a late start, the destination keeps its records below this offset.
     kept_below: i64,
-    up_to_date: UpToDate<Instant>,
+    /// When this process took the partition.
+    owned_since: Instant,
+    /// `None` until this owner has seen the copy reach a last stable offset of the source.
+    up_to_date: UpToDate<Option<Instant>>,
     completeness: Completeness<Instant>,
     progress: Progress<Instant>,
     /// From the beginning of a stop to the next start.
@@ -154,7 +157,8 @@ impl Partition {
             listed_source_end: 0,
             first_offset: 0,
             kept_below: 0,
-            up_to_date: UpToDate::new(Instant::now()),
+            owned_since: Instant::now(),
+            up_to_date: UpToDate::new(None),
             completeness: Completeness::default(),
             progress: Progress::new(Instant::now()),
             stop_account: None,
@@ -539,9 +543,16 @@ impl Partition {
         logs.lag()
     }
 
-    /// The time since the destination last had everything that the source had.
+    /// The time since the destination last had everything that the source had. `None` until this
+    /// owner has seen such a moment: its own start says nothing about older records.
+    pub(crate) fn known_lag(&self, now: Instant) -> Option<Duration> {
+        Some(now.saturating_duration_since(self.up_to_date.at()?))
+    }
+
+    /// The part of the lag that this owner has seen.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.up_to_date.at())
+        let since = self.up_to_date.at().unwrap_or(self.owned_since);
+        now.saturating_duration_since(since)
     }
 
     /// A source that was silent for longer than `long_poll` may have newer records.
@@ -556,7 +567,7 @@ impl Partition {
                 now
             };
             self.up_to_date
-                .look(known_at, source.last_stable_offset, copied);
+                .look(Some(known_at), source.last_stable_offset, copied);
         }
         self.update_completeness();
     }

@@ -74,7 +74,11 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
     for partition in partitions.iter_mut() {
         partition.update_lag(now, long_poll(cx));
         let metrics = partition.metrics();
-        metrics.lag_seconds.set(partition.lag(now).as_secs_f64());
+        // An unknown lag lies above every threshold of an alert.
+        let lag = partition.known_lag(now);
+        metrics
+            .lag_seconds
+            .set(lag.map_or(f64::INFINITY, |lag| lag.as_secs_f64()));
         if let Some(records) = partition.lag_records() {
             metrics.lag_records.set(records);
         }

@@ -89,7 +89,11 @@ pub(super) fn status(
             now,
         ),
         records_mirrored: partition.metrics().records_mirrored.get(),
-        lag_seconds: Some(partition.lag(now).as_secs_f64()),
+        // Without any response of the source, the time since the start would pass for the loss.
+        lag_seconds: match logs.source_ends {
+            Some(_) => Some(partition.lag(now).as_secs_f64()),
+            None => partition.known_lag(now).map(|lag| lag.as_secs_f64()),
+        },
         ..PartitionStatus::new(
             Arc::clone(&name.topic),
             name.partition,
