@@ -48,6 +48,7 @@ impl MirrorView<'_> {
             processes: self.processes(),
             fences_source: self.fences_source(),
             last_command: self.last_command(),
+            topic_prefix: self.inspector.mirror.topics.filter.prefix.text().to_owned(),
             ..Verdict::default()
         };
         if depth < Depth::Findings {

@@ -268,6 +268,9 @@ pub struct Verdict {
     pub last_command: Option<LastCommand>,
     /// Whether the pair denies writes at the source once that is the standby; `None` if unknown.
     pub fences_source: Option<bool>,
+    /// The value of `mirror.topics.prefix`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub topic_prefix: String,
     pub findings: Vec<Finding>,
 }
 

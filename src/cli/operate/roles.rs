@@ -37,8 +37,12 @@ pub(super) fn direction(verdict: &Verdict) -> String {
 
     let mut rows = Vec::new();
     if verdict.stands_by() {
-        let standby =
-            format!("none: mirror {mirror} is stopped. To print the way back: truemirror reverse");
+        let failback = if verdict.topic_prefix.is_empty() {
+            "To print the way back: truemirror reverse"
+        } else {
+            "Its topics have a prefix, so truemirror cannot copy them back"
+        };
+        let standby = format!("none: mirror {mirror} is stopped. {failback}");
         rows.push(active(destination, destination.active_topics));
         rows.push(labelled("Standby", &standby));
         rows.extend(last);
