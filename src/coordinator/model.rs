@@ -11,6 +11,7 @@ use truemirror_domain::claims::QuotaNotes;
 use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::compaction::Compaction;
@@ -26,6 +27,7 @@ use truemirror_domain::state_topic::values::{
 };
 use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
 use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::topics::standing::{Tenure, TopicClaims};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
@@ -577,31 +579,36 @@ impl ReadModel {
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
+    /// What this state topic says about the standing of a topic. The caller adds the facts that it
+    /// has from elsewhere.
+    #[doc(hidden)]
+    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
+        let tenure_of = |mirror: &Arc<str>| self.topic(mirror, topic).as_ref().map(Tenure::of);
+        let others = self.mirrors().into_keys().filter(|other| other != mirror);
+
+        TopicClaims {
+            mirror: Arc::clone(mirror),
+            own: tenure_of(mirror),
+            others: others
+                .filter_map(|other| tenure_of(&other).map(|tenure| (other, tenure)))
+                .collect(),
+            deleted_mirrors: self.stopped_topics(topic),
+            copy: Seen::NOT_ASKED,
+            reverse_mirror: None,
+            on_divergence: None,
+        }
+    }
+
     /// Another mirror that has the topic, so that `mirror` must leave it alone. The mirror that
     /// records a topic first gets it. If both have recorded it, the one with the lower name does.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        let has_record = self.topic(mirror, topic).is_some();
-        let others = self.mirrors().into_keys();
-        others
-            .filter(|other| other != mirror)
-            .filter(|other| !has_record || other < mirror)
-            .find(|other| {
-                let theirs = self.topic(other, topic);
-                // The other mirror keeps a topic until its stop is complete.
-                theirs.is_some_and(|theirs| theirs.is_unfinished())
-            })
+        self.topic_claims(mirror, topic).rival()
     }
 
     /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a
     /// topic belongs to its clients.
     pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        if self.topic(mirror, topic).is_some() {
-            return None;
-        }
-        self.mirrors().into_keys().find(|other| {
-            let theirs = self.topic(other, topic);
-            theirs.is_some_and(|theirs| theirs.desired == DesiredState::Stopped)
-        })
+        self.topic_claims(mirror, topic).stopped_by()
     }
 
     /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner.
@@ -614,13 +621,12 @@ impl ReadModel {
         topic_id: TopicId,
         on_divergence: OnDivergence,
     ) -> Option<Arc<str>> {
-        let stopped_by = self.stopped_by(mirror, topic);
-        stopped_by.or_else(|| match on_divergence {
-            OnDivergence::Recreate | OnDivergence::Truncate => {
-                self.left_by(mirror, topic, Some(topic_id))
-            }
-            OnDivergence::Fail => None,
-        })
+        let claims = TopicClaims {
+            copy: Seen::Is(topic_id),
+            on_divergence: Some(on_divergence),
+            ..self.topic_claims(mirror, topic)
+        };
+        claims.left_to_clients_by()
     }
 
     /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with
@@ -631,17 +637,11 @@ impl ReadModel {
         topic: &Arc<str>,
         topic_id: Option<TopicId>,
     ) -> Option<Arc<str>> {
-        if self.topic(mirror, topic).is_some() {
-            return None;
-        }
-
-        let is_of_topic = |left: &StoppedTopicValue| {
-            // An unknown id can be that of the topic: its records must not be deleted.
-            let recorded_id = left.destination_topic_id;
-            topic_id.is_none_or(|id| recorded_id.is_zero() || id == recorded_id)
+        let claims = TopicClaims {
+            copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
+            ..self.topic_claims(mirror, topic)
         };
-        let record = self.stopped_topics(topic).into_iter().find(is_of_topic);
-        record.map(|left| left.mirror)
+        claims.stopped_by_deleted()
     }
 
     /// True if the mirror has this source cluster and is not being deleted.

@@ -19,6 +19,7 @@ pub mod records;
 pub mod replay;
 #[cfg(test)]
 mod rng;
+pub mod seen;
 pub mod shard;
 pub mod side;
 pub mod state_topic;

@@ -10,6 +10,7 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::additions::{Listing, UNHEARD};
 use truemirror_domain::topics::desired::{TopicGate, another_source};
+use truemirror_domain::topics::standing::{Standing, TopicClaims};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 
@@ -66,22 +67,26 @@ impl Lister {
         another_source(cluster_id, configured_id, recorded_id).is_some()
     }
 
+    pub(crate) fn claims(&self, topic: &Arc<str>) -> TopicClaims {
+        let model = self.context.states.model();
+        TopicClaims {
+            on_divergence: Some(self.on_divergence),
+            ..model.topic_claims(&self.context.mirror, topic)
+        }
+    }
+
     /// The topics that the mirror has or would begin with, with their numbers of partitions.
     pub(crate) fn selected_topics(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
         let states = &self.context.states;
-        let model = states.model();
         let mirror = &self.context.mirror;
         let prepared = Arc::clone(&self.context.topics.borrow());
         let plan = states.pairing(mirror).map(|pairing| pairing.plan());
 
         let is_refused = |name: &Arc<str>| {
             let gate = prepared.topics.get(name).map(|entry| &entry.gate);
-            let may_remove = self.on_divergence != OnDivergence::Fail;
+
             matches!(gate, Some(TopicGate::Failed { .. }))
                 || plan.as_ref().is_some_and(|plan| !plan.would_begin(name))
-                || model.rival(mirror, name).is_some()
-                || model.stopped_by(mirror, name).is_some()
-                || (may_remove && model.left_by(mirror, name, None).is_some())
         };
         let would_begin = |name: &Arc<str>| {
             self.selector.selection(name, source).is_selected() && !is_refused(name)
@@ -92,7 +97,8 @@ impl Lister {
             if topic.partitions.is_empty() {
                 continue;
             }
-            if model.topic(mirror, name).is_some() || would_begin(name) {
+            let claims = self.claims(name);
+            if claims.own.is_some() || (claims.standing() == Standing::New && would_begin(name)) {
                 let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                 partition_counts.insert(Arc::clone(name), count);
             }

@@ -11,6 +11,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_wire::reason_text;
 
@@ -21,6 +22,8 @@ pub(crate) enum UnreadyCause {
     Failed(Option<String>),
     /// The FAILED partitions wait for a repair that needs no operator.
     Repairing,
+    /// Another mirror has the topic, or has left it to its clients.
+    Refused(TopicObstacle),
     /// The pair does not know which topic is the original.
     Undecided,
     /// The original is deleted or replaced, and its copy is still there.

@@ -118,6 +118,8 @@ pub struct Inspector {
     states: ReadModel,
     /// The same state topic, if a process follows it.
     process_states: Option<Handle>,
+    /// The state topic of the source.
+    upstream: Upstream,
     selector: TopicSelector,
     pairing: Option<Arc<Pairing>>,
 }
@@ -154,6 +156,7 @@ impl Inspector {
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
             process_states: None,
+            upstream: upstream.clone(),
             pairing,
         }
     }

@@ -8,12 +8,14 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::has_ended;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::topics::standing::{Standing, TopicClaims, TopicObstacle};
 use truemirror_kafka::cluster::Metadata;
 use truemirror_kafka::cluster::tools::quoted;
 
@@ -22,7 +24,7 @@ use crate::Severity::{Note, Obstacle, Task, Wait};
 use crate::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
 use crate::deletions::Deletion;
 use crate::view::MirrorView;
-use crate::words::{for_command, in_words};
+use crate::words::{for_command, in_command, in_words};
 
 type TopicNames = BTreeSet<Arc<str>>;
 
@@ -66,6 +68,7 @@ impl MirrorView<'_> {
                 None if self.leads() => moving.extend(self.new_topics(source)),
                 Some(_) | None => {}
             }
+            self.leave_out_refused(&mut moving, &mut problems);
         }
 
         // A hidden topic looks like a deleted one, and the remedy for that would delete its copy.
@@ -162,20 +165,47 @@ impl MirrorView<'_> {
         Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
     }
 
-    /// The selected topics of the source that no mirror has a record of.
+    /// The selected topics of the source that the mirror has no record of.
     fn new_topics(&self, source: &Metadata) -> Vec<Arc<str>> {
-        let mirrors = self.states.mirrors();
-        let has_record = |name: &Arc<str>| {
-            mirrors
-                .keys()
-                .any(|mirror| self.states.topic(mirror, name).is_some())
-        };
-
         let selected = self.inspector.selector.selected(source).into_iter();
         selected
             .map(|(name, _)| Arc::clone(name))
-            .filter(|name| !has_record(name))
+            .filter(|name| self.states.topic(self.mirror, name).is_none())
             .collect()
+    }
+
+    /// Takes the new topics that the mirror may not begin with out of `moving`.
+    fn leave_out_refused(&self, moving: &mut TopicNames, problems: &mut Problems) {
+        let recorded = self.states.pick_topics(self.mirror, |_| Some(()));
+        moving.retain(|name| {
+            if !recorded.contains_key(name)
+                && let Standing::Refused(obstacle) = self.standing(name)
+            {
+                problems.add(name, UnreadyCause::Refused(obstacle).into());
+                return false;
+            }
+            true
+        });
+    }
+
+    fn standing(&self, name: &Arc<str>) -> Standing {
+        // In a pair, the plan says which of the two mirrors copies a topic.
+        let source_states = self
+            .inspector
+            .upstream
+            .model()
+            .filter(|_| self.pairing.is_none());
+        let reverse_mirror = source_states
+            .zip(self.destination.cluster.cluster_id())
+            .and_then(|(states, id)| states.mirrors_from(&id, name).pop());
+
+        let claims = TopicClaims {
+            copy: Seen::found(self.destination.topic_id(name)),
+            reverse_mirror,
+            on_divergence: Some(self.inspector.mirror.policy.on_divergence),
+            ..self.states.topic_claims(self.mirror, name)
+        };
+        claims.standing()
     }
 
     /// Finds the problems of the topics that would move, and of those that the mirror copies.
@@ -308,7 +338,26 @@ impl MirrorView<'_> {
         let words = in_words(topics);
         let detail = &problem.detail;
 
-        match problem.cause {
+        match &problem.cause {
+            UnreadyCause::Refused(obstacle) => {
+                let severity = match obstacle {
+                    TopicObstacle::Loop(_) => Obstacle,
+                    // The plan of a pair says that the applications use these topics on the source.
+                    TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_)
+                        if self.pairing.is_some() =>
+                    {
+                        Obstacle
+                    }
+                    // A switch moves the other topics, and leaves these where they are.
+                    TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_) => Task,
+                };
+                let text = format!(
+                    "mirror {} selects {words} on {source}, but copies no records",
+                    self.mirror
+                );
+                let remedy = obstacle.in_words(self.mirror, &in_command(topics));
+                Finding::new(severity, obstacle.code(), text, remedy)
+            }
             UnreadyCause::Failed(_) => self.failure_finding(detail, &problem.reason, topics),
             UnreadyCause::Repairing => self.repair_finding(topics),
             UnreadyCause::Undecided => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_domain::topics::standing::{Standing, TopicObstacle};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicName, MirrorTopicResult, TopicsResponse};
 
@@ -87,7 +88,7 @@ impl MirrorService {
     /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not
     /// begun with it.
     pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        let model = self.states.model();
-        model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
+        let standing = self.states.model().topic_claims(mirror, topic).standing();
+        matches!(standing, Standing::Refused(TopicObstacle::StoppedBy(_)))
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::topics::standing::{Standing, TopicObstacle};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicResult, StartMirrorTopicsRequest};
 
@@ -204,12 +204,13 @@ impl MirrorService {
             return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
         }
 
-        let model = self.states.model();
-        let mut others = model.mirrors().into_keys().filter(|other| other != mirror);
-        let other = others.find(|other| {
-            let recorded = model.topic(other, topic);
-            recorded.is_some_and(|topic| topic.desired != DesiredState::Stopped)
-        });
-        other.map_or(Ok(()), |other| Err(Refusal::OtherMirror(other).into()))
+        match self.states.model().topic_claims(mirror, topic).standing() {
+            Standing::Refused(TopicObstacle::CopiedBy(other) | TopicObstacle::Loop(other))
+            | Standing::HandedOver(other) => Err(Refusal::OtherMirror(other).into()),
+            // A start is the operator's decision to take a stopped topic from its clients.
+            Standing::Refused(TopicObstacle::StoppedBy(_)) | Standing::New | Standing::Recorded => {
+                Ok(())
+            }
+        }
     }
 }

@@ -14,6 +14,7 @@ use truemirror_domain::shard::{Command, StopFacts, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
+use truemirror_domain::topics::standing::Standing;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicResult, StopMirrorTopicsRequest, TopicRemark, is_for_all,
@@ -227,11 +228,7 @@ impl MirrorService {
             topics.remove(&error.topic);
         }
 
-        topics.retain(|topic| {
-            model.topic(mirror, topic).is_none()
-                && model.rival(mirror, topic).is_none()
-                && !self.is_given_up(mirror, topic)
-        });
+        topics.retain(|topic| model.topic_claims(mirror, topic).standing() == Standing::New);
         topics
     }
 

@@ -194,6 +194,12 @@ impl Code {
                 is_logged: true,
                 ..usual
             },
+            Self::MirrorLoop | Self::MirroredElsewhere | Self::StoppedElsewhere => Rules {
+                in_check: InCheck::NoRow,
+                in_failover: InFailover::Warns,
+                loss: LossEffect::LeavesTopicsOut,
+                ..usual
+            },
             Self::TopicAbsent | Self::NewTopics => Rules {
                 in_check: InCheck::NoRow,
                 ..usual
@@ -253,9 +259,6 @@ impl Code {
             | Self::CorruptBatch
             | Self::RecodeFailed
             | Self::SourceDamaged
-            | Self::MirrorLoop
-            | Self::MirroredElsewhere
-            | Self::StoppedElsewhere
             | Self::TopicStopped
             | Self::BrokerIdBusy
             | Self::StopRuns

@@ -1,6 +1,6 @@
 //! Decides whether a mirror selects a topic of its source. Every command and job gets its answer
-//! from [`select`]. Must not decide whether the mirror may copy a selected topic now: another
-//! mirror, a pair or an operator can still hold it.
+//! from [`select`]. Must not decide whether the mirror may copy a selected topic now:
+//! `standing` does.
 
 use crate::topics::desired::may_be_mirrored;
 use crate::topics::drill::is_own_canary;

@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::TopicGate;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::topics::standing::Standing;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::source_topics::is_same;
@@ -146,17 +147,16 @@ impl Switcher {
         source: &Metadata,
         is_new: impl Fn(&Arc<str>) -> bool,
     ) -> Result<(), Event> {
-        let context = self.context();
-        let model = context.states.model();
-        let mirror = &context.mirror;
+        // A topic of another mirror is no part of this switch, and the verdict names it.
+        let belongs_to_others =
+            |name| matches!(self.lister.claims(name).standing(), Standing::Refused(_));
 
-        let prepared = Arc::clone(&context.topics.borrow());
+        let prepared = Arc::clone(&self.context().topics.borrow());
         for (name, entry) in &prepared.topics {
             if let TopicGate::Failed { reason, .. } = &entry.gate
                 && source.topics.contains_key(name)
                 && is_new(name)
-                && model.rival(mirror, name).is_none()
-                && model.stopped_by(mirror, name).is_none()
+                && !belongs_to_others(name)
             {
                 return Err(Event::Obstacle(format!("topic {name} is FAILED: {reason}")));
             }

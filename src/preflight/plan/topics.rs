@@ -323,7 +323,7 @@ mod tests {
             partitions: 3,
             has_write_fence: false,
             plan: TopicPlan::Taken {
-                by: crate::survey::topics::TakenBy::Rival("a".into()),
+                by: crate::survey::topics::TakenBy::OtherPrefix,
                 reason: "mirror a has it".to_owned(),
             },
         };

@@ -1,5 +1,5 @@
 //! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide:
-//! `domain::topics::desired` does. Must not create a topic: a creation is only validated.
+//! `domain::topics` does. Must not create a topic: a creation is only validated.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -9,15 +9,15 @@ use futures::{StreamExt, stream};
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failback::planner::{Act, WaitCause};
+use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
-    ConfigChange, Creation, Policy, SourceConfigs, TopicAction, belongs_to_its_owner, creation,
-    next_step, refused_for,
+    ConfigChange, Creation, Policy, SourceConfigs, TopicAction, creation, next_step,
 };
 use truemirror_domain::topics::replication::Replication;
+use truemirror_domain::topics::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
@@ -81,12 +81,7 @@ pub(crate) enum TopicPlan {
 pub(crate) enum TakenBy {
     /// The mirror has copies under another prefix.
     OtherPrefix,
-    /// This mirror of the source cluster copies the topic from the destination.
-    Loop(Arc<str>),
-    /// This other mirror copies into the topic.
-    Rival(Arc<str>),
-    /// This mirror has stopped the topic, so clients can use it.
-    Clients(Arc<str>),
+    OtherMirror(TopicObstacle),
 }
 
 impl Topic {
@@ -163,10 +158,15 @@ pub(crate) async fn plan_topics(
     for (name, partitions) in requested {
         let here = pair.destination.metadata.topics.get(&name);
         let known = pair.states.topic(&mirror, &name);
-        // An earlier mirror of this run is a rival only for a topic that this mirror lacks.
-        let mut rival = pair.states.rival(&mirror, &name);
-        if rival.is_none() && known.is_none() {
-            rival = taken.get(&name).cloned();
+        let mut claims = TopicClaims {
+            copy: Seen::found(here.map(|here| here.topic_id)),
+            reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
+            on_divergence: Some(pair.mirror.policy.on_divergence),
+            ..pair.states.topic_claims(&mirror, &name)
+        };
+        // An earlier mirror of this run would record a new topic first.
+        if let (None, Some(earlier)) = (&known, taken.get(&name)) {
+            claims.others.insert(Arc::clone(earlier), Tenure::Mirrored);
         }
 
         let mut known = known.unwrap_or_default();
@@ -190,32 +190,16 @@ pub(crate) async fn plan_topics(
             Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(&name))))
         } else if known.desired != DesiredState::Mirroring {
             Some(TopicPlan::Leave(known.desired))
-        } else if let Some(back) =
-            there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop())
-        {
+        } else if let Standing::Refused(obstacle) = claims.standing() {
             Some(TopicPlan::Taken {
-                reason: mirror_loop(&back),
-                by: TakenBy::Loop(back),
-            })
-        } else if let Some(rival) = rival {
-            Some(TopicPlan::Taken {
-                reason: refused_for(&rival),
-                by: TakenBy::Rival(rival),
+                reason: obstacle.in_words(&mirror, &name),
+                by: TakenBy::OtherMirror(obstacle),
             })
         } else if here.is_none()
             && pairing.is_none()
             && pair.states.holds_back(&mirror, &name, together)
         {
             Some(TopicPlan::Leave(DesiredState::Stopped))
-        } else if let Some(other) = here.and_then(|here| {
-            let on_divergence = pair.mirror.policy.on_divergence;
-            pair.states
-                .owned_since(&mirror, &name, here.topic_id, on_divergence)
-        }) {
-            Some(TopicPlan::Taken {
-                reason: belongs_to_its_owner(&mirror, &name, &other),
-                by: TakenBy::Clients(other),
-            })
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;

@@ -8,10 +8,12 @@ use std::time::Duration;
 use truemirror_coordinator::Earlier;
 use truemirror_coordinator::{Handle, Pairing, Upstream};
 use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::topics::standing::TopicClaims;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_removal::Settings;
@@ -164,6 +166,15 @@ impl Context {
     /// The other mirror that has the topic.
     pub(super) fn rival(&self, topic: &Arc<str>) -> Option<Arc<str>> {
         self.states.model().rival(&self.mirror, topic)
+    }
+
+    /// `copy` is the id of the topic in a listing of the destination.
+    pub(super) fn claims(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicClaims {
+        TopicClaims {
+            copy: Seen::found(copy),
+            on_divergence: Some(self.settings.on_divergence),
+            ..self.states.model().topic_claims(&self.mirror, topic)
+        }
     }
 
     /// The current record of a topic. Only the mirror's coordinator gets a response, so the

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::topics::drill::is_own_canary;
+use truemirror_domain::topics::standing::Standing;
+use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
@@ -86,6 +88,7 @@ impl FailedOver {
         &self,
         context: &Context,
         name: &Arc<str>,
+        copy_id: TopicId,
         effects: &mut Effects,
     ) -> bool {
         let is_left = self.all_stopped
@@ -94,12 +97,10 @@ impl FailedOver {
                 .record(name)
                 .is_none_or(|topic| !topic.is_unfinished())
             && context.partition(name, 0).is_none()
-            && context.rival(name).is_none()
-            && context
-                .states
-                .model()
-                .stopped_by(&context.mirror, name)
-                .is_none();
+            && !matches!(
+                context.claims(name, Some(copy_id)).standing(),
+                Standing::Refused(_)
+            );
         if !is_left {
             return false;
         }

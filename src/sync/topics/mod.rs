@@ -666,7 +666,10 @@ impl TopicReconciler {
         if !is_idle {
             return;
         }
-        if copy.is_some() && self.failed_over.leaves_to_clients(context, name, effects) {
+        if copy_id.is_some_and(|id| {
+            self.failed_over
+                .leaves_to_clients(context, name, id, effects)
+        }) {
             return;
         }
 

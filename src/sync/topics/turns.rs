@@ -11,6 +11,7 @@ use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::names::abridged;
+use truemirror_domain::topics::standing::Standing;
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;
@@ -280,14 +281,8 @@ fn is_of_another_mirror(
     name: &Arc<str>,
     at_destination: Option<TopicId>,
 ) -> bool {
-    let model = context.states.model();
-    let mirror = &context.mirror;
-    let policy = context.settings.on_divergence;
-    let has_topic = |other: Arc<str>| {
-        model
-            .topic(&other, name)
-            .is_some_and(|record| other != *mirror && record.is_unfinished())
-    };
-    model.mirrors().into_keys().any(has_topic)
-        || at_destination.is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
+    match context.claims(name, at_destination).standing() {
+        Standing::New | Standing::Recorded => false,
+        Standing::HandedOver(_) | Standing::Refused(_) => true,
+    }
 }

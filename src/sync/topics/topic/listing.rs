@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use tracing::debug;
-use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::partition::write_failed;
 use truemirror_domain::reasons::{Code, Reason};
@@ -14,8 +13,9 @@ use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
-    TopicAction, TopicGate, TopicIdentity, belongs_to_its_owner, compare_topic_ids, next_step,
+    TopicAction, TopicGate, TopicIdentity, compare_topic_ids, next_step,
 };
+use truemirror_domain::topics::standing::{Standing, TopicClaims};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
@@ -278,27 +278,13 @@ impl Topic {
         // The way back of a stopped topic is no loop. A start lists the topic again before it
         // compares the logs.
         let is_stopped = self.outdated && self.ready;
-        if let Some(mirror) = reverse_mirror
-            && !is_stopped
-        {
-            let reason = Reason::new(Code::MirrorLoop, mirror_loop(&mirror));
-            return self.put_off(context, &reason);
-        }
-        if let Some(mirror) = context.rival(name) {
-            return self.refuse_rival(context, &mirror, effects);
-        }
-        let model = context.states.model();
-        let policy = context.settings.on_divergence;
-        if let Some(copy) = copy
-            && let Some(other) = model.owned_since(&context.mirror, name, copy.topic_id, policy)
-        {
-            return self.put_off(
-                context,
-                &Reason::new(
-                    Code::StoppedElsewhere,
-                    belongs_to_its_owner(&context.mirror, name, &other),
-                ),
-            );
+        let claims = TopicClaims {
+            reverse_mirror: reverse_mirror.filter(|_| !is_stopped),
+            ..context.claims(name, copy.map(|copy| copy.topic_id))
+        };
+        match claims.standing() {
+            Standing::Refused(obstacle) => return self.refuse(context, &obstacle, effects),
+            Standing::New | Standing::Recorded | Standing::HandedOver(_) => {}
         }
 
         // A paused or stopped topic is not widened or held.

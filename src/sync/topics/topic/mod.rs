@@ -9,10 +9,11 @@ mod results;
 use std::sync::Arc;
 
 use tracing::{error, warn};
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
-use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};
+use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
+use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 
@@ -198,10 +199,11 @@ impl Topic {
         }
     }
 
-    /// Refuses a topic that another mirror has. Also removes this mirror's record of the topic: by
-    /// that record, this mirror would stop or restore the topic of the other.
-    fn refuse_rival(&mut self, context: &Arc<Context>, mirror: &str, effects: &mut Effects) {
-        if context.record(&self.name).is_some() && context.coordinates() {
+    /// Refuses a topic that belongs to others. If another mirror copies it, also removes this
+    /// mirror's record: by that record, this mirror would stop or restore the topic of the other.
+    fn refuse(&mut self, context: &Arc<Context>, obstacle: &TopicObstacle, effects: &mut Effects) {
+        let has_rival = matches!(obstacle, TopicObstacle::CopiedBy(_));
+        if has_rival && context.record(&self.name).is_some() && context.coordinates() {
             let context = Arc::clone(context);
             let name = Arc::clone(&self.name);
             effects.push(Effect::run(async move {
@@ -210,10 +212,7 @@ impl Topic {
                 }
             }));
         }
-        self.put_off(
-            context,
-            &Reason::new(Code::MirroredElsewhere, refused_for(mirror)),
-        );
+        self.put_off(context, &obstacle.reason(&context.mirror, &self.name));
     }
 
     /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
+use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_wire::reason_text;
 
 use super::{Failure, Topic};
@@ -122,7 +123,7 @@ impl Topic {
 
         self.new_claim = false;
         if let Some(mirror) = context.rival(&self.name) {
-            self.refuse_rival(context, &mirror, effects);
+            self.refuse(context, &TopicObstacle::CopiedBy(mirror), effects);
         } else {
             self.entry.gate = TopicGate::Held(hold);
             if context.must_note_hold(&self.name) {

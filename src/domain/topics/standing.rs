@@ -1,0 +1,238 @@
+//! Decides whether a mirror has a selected topic, may begin with it, or must leave it to others.
+//! The daemon and every command get their answer from [`TopicClaims::standing`]. Must not select a
+//! topic, nor decide the direction of a pair.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::desired::{belongs_to_its_owner, refused_for};
+use crate::failback::pair_words::mirror_loop;
+use crate::failback::recreate::OnDivergence;
+use crate::reasons::{Code, Reason};
+use crate::seen::Seen;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{StoppedTopicValue, TopicValue};
+use crate::types::TopicId;
+
+/// How far the record of one mirror has come with a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tenure {
+    /// The topic is mirrored or paused.
+    Mirrored,
+    Stopping,
+    Stopped,
+}
+
+impl Tenure {
+    pub fn of(record: &TopicValue) -> Self {
+        match record.desired {
+            DesiredState::Mirroring | DesiredState::Paused => Self::Mirrored,
+            DesiredState::Stopped if record.is_unfinished() => Self::Stopping,
+            DesiredState::Stopped => Self::Stopped,
+        }
+    }
+}
+
+/// Who has or had one topic name on the destination.
+#[derive(Clone, Debug)]
+pub struct TopicClaims {
+    pub mirror: Arc<str>,
+    pub own: Option<Tenure>,
+    /// The other mirrors into the destination, by name.
+    pub others: BTreeMap<Arc<str>, Tenure>,
+    /// The deleted mirrors that had stopped a topic of this name.
+    pub deleted_mirrors: Vec<StoppedTopicValue>,
+    /// The topic of this name on the destination.
+    pub copy: Seen<TopicId>,
+    /// A mirror of the source cluster that copies the topic from the destination.
+    pub reverse_mirror: Option<Arc<str>>,
+    /// `None` if the caller does not know the policy. The mirror may then remove records.
+    pub on_divergence: Option<OnDivergence>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// No mirror has the topic, so this one may begin with it.
+    New,
+    /// This mirror has a record of the topic.
+    Recorded,
+    /// This mirror has stopped the topic, and that other mirror has taken it over.
+    HandedOver(Arc<str>),
+    Refused(TopicObstacle),
+}
+
+/// Why a mirror must leave a topic alone. Each variant names the other mirror.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TopicObstacle {
+    Loop(Arc<str>),
+    CopiedBy(Arc<str>),
+    /// Clients may use the topic, so only an operator's `start` takes it.
+    StoppedBy(Arc<str>),
+}
+
+impl TopicObstacle {
+    pub const fn code(&self) -> Code {
+        match self {
+            Self::Loop(_) => Code::MirrorLoop,
+            Self::CopiedBy(_) => Code::MirroredElsewhere,
+            Self::StoppedBy(_) => Code::StoppedElsewhere,
+        }
+    }
+
+    /// The cause and the remedy for `mirror`. `topics` is the value of `--topics`.
+    pub fn in_words(&self, mirror: &str, topics: &str) -> String {
+        match self {
+            Self::Loop(other) => mirror_loop(other),
+            Self::CopiedBy(other) => refused_for(other),
+            Self::StoppedBy(other) => belongs_to_its_owner(mirror, topics, other),
+        }
+    }
+
+    pub fn reason(&self, mirror: &str, topic: &str) -> Reason {
+        Reason::new(self.code(), self.in_words(mirror, topic))
+    }
+}
+
+impl TopicClaims {
+    pub fn standing(&self) -> Standing {
+        let obstacle = (self.reverse_mirror.clone().map(TopicObstacle::Loop))
+            .or_else(|| self.rival().map(TopicObstacle::CopiedBy))
+            .or_else(|| self.left_to_clients_by().map(TopicObstacle::StoppedBy));
+        if let Some(obstacle) = obstacle {
+            return Standing::Refused(obstacle);
+        }
+
+        match (self.own, self.first_unfinished()) {
+            (None, _) => Standing::New,
+            (Some(Tenure::Stopping | Tenure::Stopped), Some(other)) => {
+                Standing::HandedOver(Arc::clone(other))
+            }
+            (Some(_), _) => Standing::Recorded,
+        }
+    }
+
+    /// Another mirror that has the topic. The mirror that records a topic first gets it. If both
+    /// have recorded it, the one with the lower name does.
+    pub fn rival(&self) -> Option<Arc<str>> {
+        let other = self.first_unfinished()?;
+        (self.own.is_none() || *other < self.mirror).then(|| Arc::clone(other))
+    }
+
+    /// A mirror keeps a topic until its stop is complete.
+    fn first_unfinished(&self) -> Option<&Arc<str>> {
+        let mut others = self.others.iter();
+        others.find_map(|(name, tenure)| (*tenure != Tenure::Stopped).then_some(name))
+    }
+
+    /// The mirror whose stop has left the destination's topic to its clients. If a repair could
+    /// remove their records, this also holds after that mirror was deleted.
+    pub fn left_to_clients_by(&self) -> Option<Arc<str>> {
+        if self.copy == Seen::Absent {
+            return None;
+        }
+
+        let may_remove_records = self.on_divergence != Some(OnDivergence::Fail);
+        self.stopped_by()
+            .or_else(|| self.stopped_by_deleted().filter(|_| may_remove_records))
+    }
+
+    /// Another mirror that has stopped the topic, unless this mirror has begun with it.
+    pub fn stopped_by(&self) -> Option<Arc<str>> {
+        let mut others = self.others.iter();
+        let (name, _) = others.find(|(_, tenure)| **tenure != Tenure::Mirrored)?;
+        self.own.is_none().then(|| Arc::clone(name))
+    }
+
+    /// Like [`Self::stopped_by`], for a deleted mirror.
+    pub fn stopped_by_deleted(&self) -> Option<Arc<str>> {
+        // An unknown id can be that of the topic, whose records must not be deleted.
+        let is_of_copy = |left: &&StoppedTopicValue| {
+            let recorded_id = left.destination_topic_id;
+            recorded_id.is_zero() || self.copy.value().is_none_or(|id| *id == recorded_id)
+        };
+        let left = self.deleted_mirrors.iter().find(is_of_copy)?;
+        self.own.is_none().then(|| Arc::clone(&left.mirror))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Standing::{HandedOver, New, Recorded, Refused};
+    use Tenure::{Mirrored, Stopped, Stopping};
+    use TopicObstacle::{CopiedBy, Loop, StoppedBy};
+
+    use super::*;
+
+    const COPY: TopicId = TopicId([1; 16]);
+
+    fn unclaimed() -> TopicClaims {
+        TopicClaims {
+            mirror: "m".into(),
+            own: None,
+            others: BTreeMap::new(),
+            deleted_mirrors: Vec::new(),
+            copy: Seen::Is(COPY),
+            reverse_mirror: None,
+            on_divergence: Some(OnDivergence::Recreate),
+        }
+    }
+
+    #[test]
+    fn a_topic_belongs_to_one_mirror_until_its_stop_is_complete() {
+        let cases = [
+            (None, "z", Mirrored, Refused(CopiedBy("z".into()))),
+            (None, "z", Stopping, Refused(CopiedBy("z".into()))),
+            (None, "z", Stopped, Refused(StoppedBy("z".into()))),
+            (Some(Mirrored), "a", Mirrored, Refused(CopiedBy("a".into()))),
+            (Some(Mirrored), "z", Mirrored, Recorded),
+            (Some(Mirrored), "a", Stopped, Recorded),
+            (Some(Stopped), "z", Mirrored, HandedOver("z".into())),
+            (Some(Stopped), "z", Stopping, HandedOver("z".into())),
+            (Some(Stopped), "z", Stopped, Recorded),
+        ];
+        for (own, other, tenure, expected) in cases {
+            let claims = TopicClaims {
+                own,
+                others: [(other.into(), tenure)].into(),
+                ..unclaimed()
+            };
+            assert_eq!(claims.standing(), expected, "{claims:?}");
+        }
+    }
+
+    #[test]
+    fn the_stop_of_a_deleted_mirror_protects_a_topic_that_could_lose_records() {
+        let protected = || Refused(StoppedBy("old".into()));
+        let cases = [
+            (Seen::Is(COPY), Some(OnDivergence::Truncate), protected()),
+            (Seen::NOT_ASKED, None, protected()),
+            (Seen::Is(COPY), Some(OnDivergence::Fail), New),
+            (Seen::Is(TopicId([2; 16])), None, New),
+            (Seen::Absent, None, New),
+        ];
+        for (copy, on_divergence, expected) in cases {
+            let left = StoppedTopicValue {
+                mirror: "old".into(),
+                destination_topic_id: COPY,
+                histories: Vec::new(),
+            };
+            let claims = TopicClaims {
+                deleted_mirrors: vec![left],
+                copy,
+                on_divergence,
+                ..unclaimed()
+            };
+            assert_eq!(claims.standing(), expected, "{claims:?}");
+        }
+    }
+
+    #[test]
+    fn a_loop_also_halts_a_recorded_topic() {
+        let claims = TopicClaims {
+            own: Some(Mirrored),
+            reverse_mirror: Some("back".into()),
+            ..unclaimed()
+        };
+        assert_eq!(claims.standing(), Refused(Loop("back".into())));
+    }
+}
