@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
-use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
+use tokio::time::{Instant, timeout_at};
+use truemirror_coordinator::{Earlier, ReadModel};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::rescue::is_rescue_topic;
+use truemirror_inventory::Listed;
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata, Topics};
 use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
 use truemirror_sync::jobs::context::MirrorContext;
@@ -38,16 +38,10 @@ pub struct Previews {
     pub takeover: Option<Takeover>,
 }
 
-/// A cluster with the topics of one query. It has its own connections, because those of the mirror
-/// forget the topics that it does not copy.
-struct ListedCluster {
-    cluster: Cluster,
-    metadata: Arc<Metadata>,
-}
-
 /// What the previews of all topics of one query share.
 struct Clusters {
-    listed: BySide<ListedCluster>,
+    /// With connections of their own: those of the mirror forget the topics that it does not copy.
+    listed: BySide<Listed>,
     /// The state topic of the source, if it could be read in time.
     source_states: Option<ReadModel>,
 }
@@ -132,9 +126,13 @@ impl Previews {
         let connect = async |of_mirror: &Cluster| {
             let cluster = of_mirror.anew().map_err(Unknown::of)?;
             cluster.set_topics(names.clone());
-            let metadata = cluster.refresh(Topics::Named(names.clone())).await;
-            let metadata = metadata.map_err(Unknown::of)?;
-            Ok::<_, Unknown>(ListedCluster { cluster, metadata })
+            let listed = Listed::list(
+                &cluster,
+                Topics::Named(names.clone()),
+                SOURCE_STATES_TIMEOUT,
+            )
+            .await;
+            listed.map_err(Unknown::of)
         };
         let (source, destination) = tokio::try_join!(
             connect(&self.context.source),
@@ -142,33 +140,12 @@ impl Previews {
         )?;
 
         Ok(Clusters {
-            source_states: self.read_source_states(&source).await,
+            source_states: source.states(&self.state_topic).await.into_value(),
             listed: BySide {
                 source,
                 destination,
             },
         })
-    }
-
-    async fn read_source_states(&self, source: &ListedCluster) -> Option<ReadModel> {
-        let state_topic = source.metadata.topics.get(&self.state_topic);
-        let state_topic = state_topic.filter(|topic| topic.error.is_none())?;
-        let (model, reading) = read_elsewhere(
-            source.cluster.clone(),
-            Arc::clone(&self.state_topic),
-            i32::try_from(state_topic.partitions.len()).ok()?,
-            self.settings.request_timeout,
-            // The end of this function drops the reader.
-            CancellationToken::new(),
-        );
-
-        let mut changes = model.watch();
-        let loaded = async { while !model.is_loaded() && changes.changed().await.is_ok() {} };
-        tokio::select! {
-            _ = timeout(SOURCE_STATES_TIMEOUT, loaded) => {}
-            () = reading => {}
-        }
-        model.is_loaded().then_some(model)
     }
 
     async fn find_removal(
@@ -177,7 +154,7 @@ impl Previews {
         name: &Arc<str>,
         compare_until: Instant,
     ) -> Result<Option<Removal>, Unknown> {
-        let metadata = clusters.listed.as_ref().map(|listed| &*listed.metadata);
+        let metadata = clusters.listed.as_ref().map(|listed| &*listed.listing);
         let Some(topics) = topics_to_compare(metadata, name)? else {
             return Ok(None);
         };

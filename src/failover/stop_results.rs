@@ -23,12 +23,11 @@ use truemirror_domain::state_topic::stop::{
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{SourceOffsets, read_copies, read_originals};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
-use truemirror_readiness::loss::{
-    READ_AT_ONCE, SourceOffsets, TailRead, read_copies, read_originals,
-};
+use truemirror_readiness::loss::{READ_AT_ONCE, TailRead};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 

@@ -43,7 +43,7 @@ impl MirrorView<'_> {
         let text = format!(
             "the commits of groups at {} have not waited for the copy of {}\n\
              after a failover, an application that writes there can skip work",
-            self.destination.name,
+            self.destination.name(),
             in_words(&topics)
         );
         let remedy = format!(
@@ -62,7 +62,7 @@ impl MirrorView<'_> {
         let text = format!(
             "groups at {} can have committed input whose results are missing from {}\n\
              an application that writes there can skip work",
-            self.destination.name,
+            self.destination.name(),
             in_words(&topics)
         );
         let remedy = format!(

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
+use truemirror_inventory::{ClusterInventory, TopicEnds};
 
-use crate::clusters::{ClusterFacts, TopicEnds};
 use crate::last_command::utc_time;
 use crate::view::MirrorView;
 use crate::words::{for_command, in_words};
@@ -45,7 +45,7 @@ impl MirrorView<'_> {
             Some(side) => format!(
                 "the state topic on {} has lost its records of {words}, so the active cluster is \
                  unknown",
-                self.cluster(side).name
+                self.cluster(side).name()
             ),
             None => format!("both clusters have taken over {words} without knowing of each other"),
         };
@@ -54,12 +54,12 @@ impl MirrorView<'_> {
             sites.join("\n")
         );
         let mut clusters = [self.source, self.destination].into_iter();
-        let remedy = match clusters.find(|cluster| cluster.listing.is_none()) {
+        let remedy = match clusters.find(|cluster| cluster.listing.is_unknown()) {
             // A start is refused until both clusters answer.
             Some(silent) => format!(
                 "move all clients to one cluster\n\
                  when {} answers again, get the command that keeps this cluster: truemirror status",
-                silent.name
+                silent.name()
             ),
             None => pairing
                 .names
@@ -69,8 +69,8 @@ impl MirrorView<'_> {
         Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
     }
 
-    fn describe_site(&self, site: &ClusterFacts<'_>, command: String, ends: &TopicEnds) -> String {
-        let name = site.name;
+    fn describe_site(&self, site: &ClusterInventory, command: String, ends: &TopicEnds) -> String {
+        let name = site.name();
         match self.count_unshared_offsets(site, ends) {
             Some(0) => format!("{name}: {command}; no record is only there"),
             Some(1) => format!("{name}: {command}; at most 1 record is only there"),
@@ -83,10 +83,10 @@ impl MirrorView<'_> {
 
     /// The number of offsets that one cluster has behind the records that both are known to have.
     /// Control records count too, so it is an upper limit of records. `None` if an end is unknown.
-    fn count_unshared_offsets(&self, site: &ClusterFacts<'_>, ends: &TopicEnds) -> Option<i64> {
+    fn count_unshared_offsets(&self, site: &ClusterInventory, ends: &TopicEnds) -> Option<i64> {
         let mut count = 0_i64;
         for name in self.conflicts {
-            if site.listing.as_ref()?.id_of(name).is_none() {
+            if site.listing.value()?.id_of(name).is_none() {
                 continue;
             }
             let ends = ends.get(name)?;

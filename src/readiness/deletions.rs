@@ -9,9 +9,9 @@ use truemirror_domain::gate::{Destruction, kept_below};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{read_copies, read_originals};
 use truemirror_verify::{BothTopics, VerifyOptions};
 
-use crate::loss::{read_copies, read_originals};
 use crate::verdict::Finding;
 use crate::view::MirrorView;
 use crate::words::for_command;
@@ -76,7 +76,7 @@ impl MirrorView<'_> {
         let partitions: Vec<_> = indexes
             .map(|index| TopicPartition::of(topic, *index))
             .collect();
-        let logs = read_copies(facts.cluster, &partitions, facts.time_limit).await;
+        let logs = read_copies(&facts.cluster, &partitions, facts.time_limit).await;
 
         // Only a copy is compared with the other cluster. All records of any other topic count.
         let original = self
@@ -91,8 +91,8 @@ impl MirrorView<'_> {
             .ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, compared));
         let source_began_at = self.source_began_at(topic, compared).await;
         let both_topics = BothTopics {
-            source: self.source.cluster,
-            destination: self.destination.cluster,
+            source: &self.source.cluster,
+            destination: &self.destination.cluster,
             source_id: ids.source,
             destination_id: ids.destination,
         };
@@ -131,7 +131,7 @@ impl MirrorView<'_> {
             .filter(|(_, offset)| **offset == i64::MAX)
             .map(|(index, _)| TopicPartition::of(topic, *index))
             .collect();
-        let logs = read_originals(self.source.cluster, &unrecorded, self.source.time_limit).await;
+        let logs = read_originals(&self.source.cluster, &unrecorded, self.source.time_limit).await;
 
         began_at.extend(
             logs.iter()

@@ -57,7 +57,7 @@ impl MirrorView<'_> {
         lower.retain(|_, factor| factor.destination < factor.source);
         let text = self.less_durable("a replication factor of", &lower)?;
 
-        let destination = self.destination.name;
+        let destination = self.destination.name();
         let remedy = match self.reassignment(&lower) {
             Some(plan) => {
                 let tools = self.destination.cluster.tools();
@@ -120,7 +120,7 @@ impl MirrorView<'_> {
             });
         let remedy = format!(
             "raise it on {}:\n{}",
-            self.destination.name,
+            self.destination.name(),
             Vec::from_iter(commands).join("\n")
         );
         Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(topics))
@@ -129,7 +129,7 @@ impl MirrorView<'_> {
     fn less_durable(&self, setting: &str, lower: &Numbers) -> Option<String> {
         let (first, values) = lower.first_key_value()?;
         let topics: Vec<_> = lower.keys().cloned().collect();
-        let destination = self.destination.name;
+        let destination = self.destination.name();
 
         Some(format!(
             "{} would be less durable after a switch to {destination}\n\
@@ -137,7 +137,7 @@ impl MirrorView<'_> {
             in_words(&topics),
             values.destination,
             values.source,
-            self.source.name
+            self.source.name()
         ))
     }
 
@@ -146,7 +146,7 @@ impl MirrorView<'_> {
         let brokers: Vec<BrokerId> = self
             .destination
             .listing
-            .as_ref()?
+            .value()?
             .brokers
             .keys()
             .copied()

@@ -9,11 +9,12 @@ use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{Copies, Originals, read_copies, read_originals};
+use truemirror_inventory::{ClusterInventory, TopicEnds};
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::offsets::log_ends::whole_topics;
 
-use crate::clusters::{ClusterFacts, TopicEnds};
-use crate::loss::{Copies, Effort, LossMeter, Originals, read_copies, read_originals};
+use crate::loss::{Effort, LossMeter};
 use crate::view::MirrorView;
 
 /// The most time that a verdict spends on reading records. The page asks every few seconds.
@@ -25,10 +26,10 @@ pub(crate) struct BothLogs {
     pub(crate) originals: Originals,
 }
 
-fn listed_partitions(facts: &ClusterFacts<'_>, topic: &Arc<str>) -> Vec<TopicPartition> {
+fn listed_partitions(facts: &ClusterInventory, topic: &Arc<str>) -> Vec<TopicPartition> {
     let listed = facts
         .listing
-        .as_ref()
+        .value()
         .and_then(|listing| listing.topics.get(topic));
     let indexes = listed
         .into_iter()
@@ -51,8 +52,8 @@ impl MirrorView<'_> {
 
         let time_limit = self.source.time_limit;
         let read = async || BothLogs {
-            copies: read_copies(self.destination.cluster, &at_destination, time_limit).await,
-            originals: read_originals(self.source.cluster, &at_source, time_limit).await,
+            copies: read_copies(&self.destination.cluster, &at_destination, time_limit).await,
+            originals: read_originals(&self.source.cluster, &at_source, time_limit).await,
         };
 
         // A lost connection must not hide a finding. A silent leader gets no second wait.
@@ -70,12 +71,12 @@ impl MirrorView<'_> {
     /// Leaves out a topic unless all of its leaders have responded.
     pub(crate) fn high_watermarks(&self, logs: &BothLogs) -> BySide<TopicEnds> {
         let mut ends = BySide::<TopicEnds>::default();
-        if let Some(listing) = &self.source.listing {
+        if let Some(listing) = self.source.metadata() {
             let originals = logs.originals.iter();
             let offsets = originals.map(|(name, log)| (name.clone(), log.high_watermark));
             ends.source = whole_topics(listing, offsets);
         }
-        if let Some(listing) = &self.destination.listing {
+        if let Some(listing) = self.destination.metadata() {
             let copies = logs.copies.iter();
             let offsets = copies.map(|(name, log)| (name.clone(), *log.end()));
             ends.destination = whole_topics(listing, offsets);
@@ -85,10 +86,10 @@ impl MirrorView<'_> {
 
     /// The loss in the topics that a failover would move.
     pub(crate) async fn loss(&self, moving: &BTreeSet<Arc<str>>, logs: &BothLogs) -> Loss {
-        let Some(destination_listing) = &self.destination.listing else {
+        let Some(destination_listing) = self.destination.metadata() else {
             return Loss::unknown(Unknown::DestinationSilent);
         };
-        if self.source.listing.is_none() {
+        if self.source.listing.is_unknown() {
             return self.loss_of_silent_source(moving);
         }
         // The other site's state topic says which topics its mirror must copy.
@@ -102,8 +103,8 @@ impl MirrorView<'_> {
             states: self.states,
             pair_states: self.pair_states,
             clusters: BySide {
-                source: self.source.cluster,
-                destination: self.destination.cluster,
+                source: &self.source.cluster,
+                destination: &self.destination.cluster,
             },
             destination_listing,
             has_process: self
@@ -181,7 +182,7 @@ impl MirrorView<'_> {
 /// there is unknown.
 fn sum_over(
     topics: &BTreeSet<Arc<str>>,
-    facts: &ClusterFacts<'_>,
+    facts: &ClusterInventory,
     reason: Unknown,
     loss_of: impl Fn(&TopicPartition) -> Loss,
 ) -> Loss {

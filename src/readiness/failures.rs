@@ -14,8 +14,8 @@ impl MirrorView<'_> {
     pub(crate) fn repair_finding(&self, topics: &[Arc<str>]) -> Finding {
         let text = format!(
             "{} differs from {} in {}, and is being repaired",
-            self.destination.name,
-            self.source.name,
+            self.destination.name(),
+            self.source.name(),
             in_words(topics)
         );
         let remedy = if self.has_no_process() {
@@ -34,8 +34,8 @@ impl MirrorView<'_> {
         reason: &Reason,
         topics: &[Arc<str>],
     ) -> Finding {
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
 
         let difference = reason.cause.as_ref().or(reason.label.as_ref());
         let step = if difference == Some(&Label::Known(Code::ForeignWriter)) {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
-
-use crate::clusters::TopicEnds;
+use truemirror_inventory::TopicEnds;
 
 pub(crate) fn sum_of_ends(ends: &OffsetsByPartition) -> i64 {
     ends.values().copied().fold(0, i64::saturating_add)

@@ -9,9 +9,9 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::TopicEnds;
 use truemirror_kafka::records::log::Log;
 
-use crate::clusters::TopicEnds;
 use crate::view::MirrorView;
 use crate::{Finding, Severity};
 
@@ -60,14 +60,14 @@ impl MirrorView<'_> {
 
     async fn foreign_write_at(&self, partition: TopicPartition, offset: i64) -> Option<Finding> {
         let topic_id = self.destination.topic_id(&partition.topic)?;
-        let log = Log::new(self.destination.cluster, &partition, topic_id);
+        let log = Log::new(&self.destination.cluster, &partition, topic_id);
         let is_of_client = timeout(self.destination.time_limit, log.is_of_client(offset)).await;
         if !matches!(is_of_client, Ok(Ok(true))) {
             return None;
         }
 
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         let text = format!("a client has written offset {offset} of {partition} at {destination}");
         let remedy =
             format!("move this producer to {source}; on_divergence decides about its records");

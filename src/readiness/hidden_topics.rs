@@ -5,14 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::time::timeout;
 use truemirror_config::Scope;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility, visibility};
-use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility};
 use truemirror_kafka::cluster::tools::PREFIXED;
 
 use crate::Finding;
@@ -58,7 +56,7 @@ impl MirrorView<'_> {
         let authorizer = self.source_authorizer();
         let patterns = match authorizer {
             // A switch would not use this mirror, or a finding says that the source is silent.
-            _ if !self.leads() || self.source.listing.is_none() => Vec::new(),
+            _ if !self.leads() || self.source.listing.is_unknown() => Vec::new(),
             Authorizer::Absent => Vec::new(),
             Authorizer::Shown(acls) => pattern_probes(filter, acls),
             Authorizer::Unknown => pattern_probes(filter, &BTreeSet::new()),
@@ -90,7 +88,7 @@ impl MirrorView<'_> {
         let selector = &self.inspector.selector;
         let mut names = named_topics(selector.filter());
 
-        if self.source.listing.is_some() {
+        if self.source.listing.is_known() {
             let mut records = self.states.topics(self.mirror);
             records.retain(|_, record| record.desired != DesiredState::Stopped);
             names.extend(records.into_keys());
@@ -107,16 +105,16 @@ impl MirrorView<'_> {
     }
 
     fn source_authorizer(&self) -> Authorizer<'_> {
-        match self.source.access.as_ref().map(|access| &access.acls) {
-            Ok(Some(acls)) => Authorizer::Shown(acls),
-            Ok(None) => Authorizer::Absent,
-            Err(_) => Authorizer::Unknown,
+        match self.source.access.value().map(|access| &access.acls) {
+            Some(Some(acls)) => Authorizer::Shown(acls),
+            Some(None) => Authorizer::Absent,
+            None => Authorizer::Unknown,
         }
     }
 
     /// Sends no request to a silent source, and none for names whose answer is known.
     async fn ask_source(&self, names: BTreeSet<Arc<str>>, authorizer: Authorizer<'_>) -> Answers {
-        if self.source.listing.is_none() {
+        if self.source.listing.is_unknown() {
             return Answers::new();
         }
 
@@ -127,18 +125,8 @@ impl MirrorView<'_> {
             .into_iter()
             .map(|name| (name, Visibility::Visible))
             .collect();
-        if open.is_empty() {
-            return answers;
-        }
-
-        let cluster = self.source.cluster;
-        let asking = async {
-            let connection = cluster.any(Lane::Control).await.ok()?;
-            let request_timeout = cluster.options().request_timeout;
-            visibility(&connection, &open, request_timeout).await.ok()
-        };
-        if let Ok(Some(asked)) = timeout(self.source.time_limit, asking).await {
-            answers.extend(asked);
+        if !open.is_empty() {
+            answers.extend(self.source.visibility(&open).await);
         }
         answers
     }
@@ -151,7 +139,7 @@ impl MirrorView<'_> {
         let text = format!(
             "truemirror may not see {} at {}, so it copies no record of it",
             in_words(topics),
-            self.source.name
+            self.source.name()
         );
         let remedy = format!(
             "if no application needs it, take it out of mirror.topics; else remove any ACL that \
@@ -168,11 +156,11 @@ impl MirrorView<'_> {
             return None;
         }
 
-        let source = self.source.name;
+        let source = self.source.name();
         let text = format!(
             "{source} does not say whether it has {}, so {} may lack its records",
             in_words(topics),
-            self.destination.name
+            self.destination.name()
         );
         let remedy = format!("repeat the command when {source} answers");
         Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
@@ -192,7 +180,7 @@ impl MirrorView<'_> {
         let text = format!(
             "mirror.topics.include names {}, which {} does not have",
             in_words(&topics),
-            self.source.name
+            self.source.name()
         );
         let remedy = "nothing if the topic is created later; else correct the name";
         Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
@@ -221,7 +209,7 @@ impl MirrorView<'_> {
     fn pattern_finding(&self, doubt: Doubt, patterns: &[&str]) -> Finding {
         const BY_HAND: &str = "compare the topics of both clusters yourself";
 
-        let source = self.source.name;
+        let source = self.source.name();
         let tools = self.source.cluster.tools();
         let (cause, remedy, grantee) = match doubt {
             Doubt::NamesHidden => (

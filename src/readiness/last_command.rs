@@ -35,7 +35,7 @@ impl MirrorView<'_> {
         };
         Some(LastCommand {
             kind,
-            to: clusters[active].name.to_owned(),
+            to: clusters[active].name().to_owned(),
             time: utc_time(time_ms),
         })
     }
@@ -66,7 +66,7 @@ impl MirrorView<'_> {
 
         Some(LastCommand {
             kind: self.kind_of_move(&topic),
-            to: self.destination.name.to_owned(),
+            to: self.destination.name().to_owned(),
             time: utc_time(time_ms),
         })
     }

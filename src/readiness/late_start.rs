@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tokio::time::timeout;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
+use truemirror_inventory::ClusterInventory;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::listing::read_all_groups;
 use truemirror_kafka::consumer_groups::offsets::BrokerGroups;
 
-use crate::clusters::ClusterFacts;
 use crate::verdict::{Finding, Severity};
 use crate::view::MirrorView;
 use crate::words::in_words;
@@ -27,13 +25,13 @@ impl MirrorView<'_> {
         }
 
         // The destination has copies of the commits, so it serves if the source is silent.
-        let (side, cluster) = match (&self.source.listing, &self.destination.listing) {
+        let (side, cluster) = match (self.source.metadata(), self.destination.metadata()) {
             (Some(_), _) => (Side::Source, self.source),
             (None, Some(_)) => (Side::Destination, self.destination),
             (None, None) => return None,
         };
         let Some(responses) = self.read_copied_groups(cluster).await else {
-            let name = cluster.name;
+            let name = cluster.name();
             let text = format!(
                 "{name} does not say which groups stand in front of the start of the copies"
             );
@@ -49,7 +47,7 @@ impl MirrorView<'_> {
                     continue;
                 };
                 let id_at =
-                    |facts: &ClusterFacts<'_>| facts.cluster.leaders().topic_id(&partition.topic);
+                    |facts: &ClusterInventory| facts.cluster.leaders().topic_id(&partition.topic);
                 let copy_start = note.first_offset(
                     partition.partition,
                     id_at(self.source),
@@ -70,22 +68,22 @@ impl MirrorView<'_> {
         let text = format!(
             "the copy of {} began late, so these groups can skip records at {}: {groups}",
             in_words(&topics),
-            self.destination.name
+            self.destination.name()
         );
-        let remedy = format!("let them catch up at {}, or delete them", self.source.name);
+        let remedy = format!(
+            "let them catch up at {}, or delete them",
+            self.source.name()
+        );
         Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
     }
 
     /// The commits of the groups that the mirror copies; `None` unless every coordinator responds.
     pub(crate) async fn read_copied_groups(
         &self,
-        facts: &ClusterFacts<'_>,
+        facts: &ClusterInventory,
     ) -> Option<BrokerGroups> {
-        facts.listing.as_ref()?;
         let is_selected = |group: &str| self.inspector.mirror.groups.filter.matches(group);
-        let request_timeout = facts.cluster.options().request_timeout;
-        let reading = read_all_groups(facts.cluster, &is_selected, request_timeout);
-        timeout(facts.time_limit, reading).await.ok()?.ok()
+        facts.groups(&is_selected).await.ok()
     }
 }
 

@@ -6,7 +6,6 @@
 //! site, and a command without any process, gives the same verdict.
 
 mod causes;
-mod clusters;
 mod commits_ahead;
 mod conflict;
 mod deletions;
@@ -30,6 +29,7 @@ mod selected;
 mod shortfall;
 mod size_limits;
 mod standby_start;
+mod stop_verdict;
 mod tasks;
 mod topics;
 mod verdict;
@@ -51,15 +51,16 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
-use truemirror_kafka::cluster::Cluster;
+use truemirror_inventory::ClusterInventory;
+use truemirror_kafka::cluster::{Cluster, Topics};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-use self::clusters::ClusterFacts;
 use self::mirror::Inspection;
 use self::newest_states::add_unread_states;
 pub use self::partition_counts::PartitionCounts;
 pub use self::processes::{blocked_command, blocked_stop};
 pub use self::selected::SwitchVerdict;
+pub use self::stop_verdict::{SourceContact, StopVerdict};
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, Process, Report, Severity, Verdict,
 };
@@ -251,18 +252,25 @@ impl Inspector {
         conclude(inspections, &unread)
     }
 
-    async fn read_clusters(&self, depth: Depth, time_limit: Duration) -> BySide<ClusterFacts<'_>> {
+    async fn read_clusters(&self, depth: Depth, time_limit: Duration) -> BySide<ClusterInventory> {
         // Only a pair has processes beside the source.
         let source_group = self.pairing.is_some().then_some(&self.group);
-        let read = |side: Side, group| {
-            ClusterFacts::read(
+        let read = async |side: Side, group| {
+            let mut inventory = ClusterInventory::unasked(
                 &self.clusters[side],
                 &self.cluster_names[side],
-                group,
-                self.rescue_topics_to_find(side, depth),
-                depth,
                 time_limit,
-            )
+            );
+            match depth {
+                Depth::Names => {}
+                Depth::Contact => {
+                    inventory
+                        .read(Topics::Named(self.recorded_rescue_topics(side)), group)
+                        .await
+                }
+                Depth::Findings | Depth::Lag => inventory.read(Topics::All, group).await,
+            }
+            inventory
         };
 
         let (source, destination) = tokio::join!(
@@ -301,7 +309,7 @@ impl Inspector {
 fn direct_first_topics(
     directions: &mut BTreeMap<Arc<str>, Direction>,
     plan: &Plan,
-    facts: &BySide<ClusterFacts<'_>>,
+    facts: &BySide<ClusterInventory>,
 ) {
     let standby = match plan.new_topics {
         Direction::Source => &facts.destination,
@@ -367,11 +375,11 @@ fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
 async fn plan_both(
     pairing: &Pairing,
     reversed: &Pairing,
-    facts: &BySide<ClusterFacts<'_>>,
+    facts: &BySide<ClusterInventory>,
     time_limit: Duration,
 ) -> Plans {
-    let source = facts.source.listing.as_deref();
-    let destination = facts.destination.listing.as_deref();
+    let source = facts.source.metadata();
+    let destination = facts.destination.metadata();
     let listings = timeout(time_limit, pairing.list(source, destination)).await;
     let listings = listings.unwrap_or_else(|_| pairing.list_names(source, destination));
 

@@ -10,11 +10,13 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::another_source;
+use truemirror_domain::topics::rescue::is_rescue_topic;
+use truemirror_inventory::{ClusterInventory, TopicEnds};
 
 use crate::Severity::{Note, Obstacle, Task, Wait};
-use crate::clusters::{ClusterFacts, TopicEnds};
 use crate::first_copy::CopyProgress;
 use crate::view::MirrorView;
 use crate::words::in_words;
@@ -30,20 +32,12 @@ pub(crate) struct Inspection {
 impl MirrorView<'_> {
     #[truemirror_host::boxed]
     pub(crate) async fn inspect(&self, depth: Depth) -> Inspection {
-        let state = |cluster: &ClusterFacts<'_>, active: &BTreeSet<Arc<str>>| ClusterState {
-            name: cluster.name.to_owned(),
-            bootstrap_servers: cluster.cluster.options().bootstrap_servers.clone(),
-            answers: cluster.answer.as_ref().map(Result::is_ok),
-            is_hindered: cluster.is_hindered,
-            active_topics: active.len() + self.conflicts.len(),
-            deleted_rescue_topics: cluster.deleted_rescue_topics.clone(),
-        };
         let mut verdict = Verdict {
             mirror: self.mirror.to_string(),
             pair: self.pairing.map(|pairing| pairing.names.pair.to_string()),
             is_local: self.is_local,
-            source: state(self.source, self.active_at_source),
-            destination: state(self.destination, self.active_at_destination),
+            source: self.cluster_state(self.source, self.active_at_source),
+            destination: self.cluster_state(self.destination, self.active_at_destination),
             copies_commits: self.is_local.then_some(self.inspector.mirror.groups.sync),
             processes: self.processes(),
             fences_source: self.fences_source(),
@@ -69,7 +63,7 @@ impl MirrorView<'_> {
             Some(Loss::unknown(Unknown::OtherPrefix))
         } else if self.other_source().is_some() {
             Some(Loss::unknown(Unknown::OtherSource))
-        } else if self.destination.listing.is_none() {
+        } else if self.destination.listing.is_unknown() {
             // The records of a silent destination would be old.
             Some(Loss::unknown(Unknown::DestinationSilent))
         } else {
@@ -85,8 +79,32 @@ impl MirrorView<'_> {
         }
     }
 
+    fn cluster_state(
+        &self,
+        inventory: &ClusterInventory,
+        active: &BTreeSet<Arc<str>>,
+    ) -> ClusterState {
+        // Only a response to a request by name has topics that do not exist.
+        let deleted_rescue_topics = inventory.contact.value().into_iter().flat_map(|response| {
+            let names = response.topics.keys();
+            names.filter(|name| is_rescue_topic(name) && response.id_of(name).is_none())
+        });
+
+        ClusterState {
+            name: inventory.name().to_owned(),
+            bootstrap_servers: inventory.cluster.options().bootstrap_servers.clone(),
+            answers: match &inventory.contact {
+                Seen::Unknown(Unread::NotAsked) => None,
+                contact => Some(contact.is_known()),
+            },
+            is_hindered: matches!(inventory.contact, Seen::Unknown(Unread::Blocked(_))),
+            active_topics: active.len() + self.conflicts.len(),
+            deleted_rescue_topics: deleted_rescue_topics.map(ToString::to_string).collect(),
+        }
+    }
+
     fn fences_source(&self) -> Option<bool> {
-        let has_authorizer = self.source.access.as_ref().ok()?.acls.is_some();
+        let has_authorizer = self.source.access.value()?.acls.is_some();
         if has_authorizer {
             self.inspector.fences_standby
         } else {
@@ -95,7 +113,7 @@ impl MirrorView<'_> {
     }
 
     fn changed_prefix(&self) -> Option<Finding> {
-        let listing = self.source.listing.as_ref()?;
+        let listing = self.source.listing.value()?;
         let prefix_view = self.source.cluster.view();
         let text = self
             .states
@@ -110,7 +128,7 @@ impl MirrorView<'_> {
             return None;
         }
 
-        let cluster_id = self.source.listing.as_ref()?.cluster_id.as_deref()?;
+        let cluster_id = self.source.listing.value()?.cluster_id.as_deref()?;
         let configured_id = self.inspector.mirror.source.cluster_id.as_deref();
         let recorded_id = self
             .states
@@ -124,7 +142,7 @@ impl MirrorView<'_> {
         let mut findings = Vec::new();
         if let Some(text) = self.other_source() {
             let id = self.source.cluster.cluster_id().unwrap_or_default();
-            let remedy = format!("{} = \"{id}\"", accept_new_cluster(self.source.name));
+            let remedy = format!("{} = \"{id}\"", accept_new_cluster(self.source.name()));
             findings.push(Finding::new(
                 Obstacle,
                 Code::OtherSourceCluster,
@@ -133,9 +151,9 @@ impl MirrorView<'_> {
             ));
         }
 
-        let source = self.source.name;
-        let destination = self.destination.name;
-        let remedy = if self.destination.listing.is_some() {
+        let source = self.source.name();
+        let destination = self.destination.name();
+        let remedy = if self.destination.listing.is_known() {
             format!(
                 "bring {source} back, or fail over without its newest records: truemirror \
                  failover {}",
@@ -153,11 +171,11 @@ impl MirrorView<'_> {
     }
 
     /// The finding about a cluster that has not answered. Only one verdict of a pair has it.
-    fn unanswered(&self, facts: &ClusterFacts<'_>, remedy: String) -> Option<Finding> {
-        let Some(Err(error)) = &facts.answer else {
+    fn unanswered(&self, facts: &ClusterInventory, remedy: String) -> Option<Finding> {
+        let Seen::Unknown(error) = &facts.contact else {
             return None;
         };
-        let name = facts.name;
+        let name = facts.name();
 
         if facts.cluster.is_replaced() {
             let text = format!("another cluster answers in place of {name}: {error}");
@@ -170,7 +188,7 @@ impl MirrorView<'_> {
             return self.is_local.then_some(finding);
         }
 
-        let (text, remedy) = if facts.is_hindered {
+        let (text, remedy) = if matches!(error, Unread::Blocked(_)) {
             let text = format!("{name} is alive, but truemirror cannot use it\n{error}");
             (
                 text,
@@ -185,7 +203,7 @@ impl MirrorView<'_> {
 
     fn pair_findings(&self) -> Vec<Finding> {
         let pairing = match self.pairing {
-            Some(pairing) if self.is_local && self.source.listing.is_some() => pairing,
+            Some(pairing) if self.is_local && self.source.listing.is_known() => pairing,
             _ => return Vec::new(),
         };
         let mut findings = Vec::new();
@@ -193,7 +211,7 @@ impl MirrorView<'_> {
         let link = pairing.link();
         // The verdict on the pair says that no process runs there, with the same remedy.
         let is_not_started =
-            link == Link::NeverRan && self.source.members.as_ref().is_none_or(Vec::is_empty);
+            link == Link::NeverRan && self.source.members.value().is_none_or(Vec::is_empty);
         if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
             // Without the other state topic, the clients can have moved to the source unnoticed.
             let may_have_moved = link == Link::Unreadable && !self.leads();
@@ -216,7 +234,7 @@ impl MirrorView<'_> {
 
         let policy = self.inspector.mirror.policy.on_divergence;
         if link == Link::Mutual && policy == OnDivergence::Fail {
-            let site = self.destination.name;
+            let site = self.destination.name();
             let text =
                 format!("truemirror does not repair {site} when it returns after a failover");
             let remedy = format!(
@@ -234,8 +252,8 @@ impl MirrorView<'_> {
             Direction::Destination => Side::Destination,
             Direction::Conflict | Direction::Open => return None,
         };
-        let default = self.cluster(side).name;
-        let other = self.cluster(side.other()).name;
+        let default = self.cluster(side).name();
+        let other = self.cluster(side.other()).name();
 
         let text = format!("both clusters have active topics, and new topics belong to {default}");
         let remedy = format!(
@@ -299,7 +317,7 @@ impl MirrorView<'_> {
             return None;
         }
 
-        if self.source.listing.is_some() {
+        if self.source.listing.is_known() {
             verdict.copied = Some(progress.copied());
         }
         verdict.partitions = self.count_partitions(&verdict.topics);

@@ -7,8 +7,8 @@ use tokio::time::{sleep, timeout};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_inventory::ClusterInventory;
 
-use crate::clusters::ClusterFacts;
 use crate::{Finding, Inspector, Severity, Verdict};
 
 /// The longest wait for the records of a state topic.
@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Inspector {
     /// The clusters that answer, and whose state topic is not known to be read to its end.
-    pub(crate) async fn read_newest_states(&self, facts: &BySide<ClusterFacts<'_>>) -> Vec<Side> {
+    pub(crate) async fn read_newest_states(&self, facts: &BySide<ClusterInventory>) -> Vec<Side> {
         let limit = TIMEOUT.min(facts.destination.time_limit);
         let (has_destination, has_source) = tokio::join!(
             self.read_destination_states(&facts.destination, limit),
@@ -37,19 +37,19 @@ impl Inspector {
         unread
     }
 
-    async fn read_destination_states(&self, facts: &ClusterFacts<'_>, limit: Duration) -> bool {
+    async fn read_destination_states(&self, facts: &ClusterInventory, limit: Duration) -> bool {
         // A command without a process has just read both topics.
         let Some(states) = &self.process_states else {
             return true;
         };
-        if facts.listing.is_none() {
+        if facts.listing.is_unknown() {
             return states.model().is_loaded();
         }
         repeat_for(limit, || states.read_to_end(limit)).await
     }
 
-    async fn read_source_states(&self, facts: &ClusterFacts<'_>, limit: Duration) -> bool {
-        let (Some(pairing), Some(_)) = (&self.pairing, &facts.listing) else {
+    async fn read_source_states(&self, facts: &ClusterInventory, limit: Duration) -> bool {
+        let (Some(pairing), Some(_)) = (&self.pairing, facts.metadata()) else {
             return true;
         };
         if self.process_states.is_none() {

@@ -28,8 +28,8 @@ impl MirrorView<'_> {
             return None;
         }
         // The source can have partitions without a copy. If it is silent, the copies must do.
-        let listing = self.source.listing.as_ref();
-        let listing = listing.or(self.destination.listing.as_ref())?;
+        let listing = self.source.listing.value();
+        let listing = listing.or_else(|| self.destination.listing.value())?;
         let records = self.states.partitions_of(self.mirror);
 
         let mut counts = PartitionCounts::default();

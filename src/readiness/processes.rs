@@ -60,7 +60,7 @@ impl MirrorView<'_> {
             offer.takes(&duty) || paths.is_some_and(|paths| paths.withdrawn.contains(&duty))
         };
 
-        let members = self.destination.members.as_ref()?;
+        let members = self.destination.members.value()?;
         let processes = members
             .iter()
             .filter(|member| member.offer.as_ref().is_none_or(has_mirror))
@@ -91,7 +91,7 @@ impl MirrorView<'_> {
         let inspector = self.inspector;
         match &inspector.pairing {
             Some(pairing) if !self.is_local => {
-                self.destination.listing.is_some() && pairing.link() == Link::NeverRan
+                self.destination.listing.is_known() && pairing.link() == Link::NeverRan
             }
             Some(_) | None => {
                 inspector.process_states.is_none()
@@ -106,7 +106,9 @@ impl MirrorView<'_> {
             Some(pairing) => pairing.names.run_step(),
             None => format!(
                 "start it on a host at {}, with mirror {} and group.id {}: truemirror run",
-                self.destination.name, self.mirror, self.inspector.group
+                self.destination.name(),
+                self.mirror,
+                self.inspector.group
             ),
         }
     }
@@ -123,14 +125,14 @@ impl MirrorView<'_> {
             return None;
         };
 
-        let site = self.destination.name;
+        let site = self.destination.name();
         let text = format!("truemirror does not run at {site}, so {effect}");
         let remedy = self.run_step();
         Some(Finding::new(severity, Code::NoProcess, text, remedy))
     }
 
     fn broken_paths(&self) -> Vec<Finding> {
-        let described = self.destination.members.iter().flatten();
+        let described = self.destination.members.value().into_iter().flatten();
         let members: Vec<_> = described
             .clone()
             .map(|member| member.identity.clone())
@@ -146,10 +148,10 @@ impl MirrorView<'_> {
         let network = MirrorNetwork {
             mirror: self.mirror,
             cluster_names: BySide {
-                source: self.source.name,
-                destination: self.destination.name,
+                source: self.source.name(),
+                destination: self.destination.name(),
             },
-            source_answers: self.source.listing.is_some(),
+            source_answers: self.source.listing.is_known(),
         };
         network.broken_paths(&members, &offers)
     }

@@ -16,7 +16,7 @@ use crate::Severity::Task;
 use crate::first_copy::sum_of_ends;
 use crate::view::MirrorView;
 use crate::words::{TOPICS_IN_COMMAND, in_command};
-use crate::{Depth, Finding, Inspector};
+use crate::{Finding, Inspector};
 
 struct RescueTopic {
     name: Arc<str>,
@@ -31,15 +31,11 @@ fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
 }
 
 impl Inspector {
-    /// The recorded rescue topics of a cluster, if the inspection asks for topics by name. A list
-    /// of all topics proves no deletion, because it also lacks the hidden ones.
-    pub(crate) fn rescue_topics_to_find(&self, side: Side, depth: Depth) -> Vec<Arc<str>> {
-        let records = match (depth, side, &self.pairing) {
-            (Depth::Contact, Side::Source, Some(pairing)) => pairing.their_topics(),
-            (Depth::Contact, Side::Destination, _) => {
-                self.states.topics(&self.mirror.name.as_str().into())
-            }
-            _ => return Vec::new(),
+    pub(crate) fn recorded_rescue_topics(&self, side: Side) -> Vec<Arc<str>> {
+        let records = match (side, &self.pairing) {
+            (Side::Source, Some(pairing)) => pairing.their_topics(),
+            (Side::Source, None) => return Vec::new(),
+            (Side::Destination, _) => self.states.topics(&self.mirror.name.as_str().into()),
         };
         records
             .into_values()
@@ -54,7 +50,7 @@ impl MirrorView<'_> {
         records: &BTreeMap<Arc<str>, TopicValue>,
         acknowledged: &BTreeSet<Arc<str>>,
     ) -> Vec<Finding> {
-        let listing = self.destination.listing.iter();
+        let listing = self.destination.metadata().into_iter();
         let mut rescued_topics = BTreeMap::new();
         for name in listing.flat_map(|listing| listing.topics.keys()) {
             if let Some(topic) = rescued_topic(name, records.keys())
@@ -110,7 +106,7 @@ impl MirrorView<'_> {
         for facts in [self.source, self.destination] {
             if facts.topic_id(JOURNAL_TOPIC).is_some() {
                 let site = Site {
-                    name: facts.name.into(),
+                    name: facts.name().into(),
                     cluster: facts.cluster.clone(),
                 };
                 let reading = journal.read_at(&site, Reach::Decided);
@@ -121,8 +117,8 @@ impl MirrorView<'_> {
     }
 
     fn replay_step(&self, rescues: &[RescueTopic]) -> String {
-        if self.source.listing.is_none() {
-            let source = self.source.name;
+        if self.source.listing.is_unknown() {
+            let source = self.source.name();
             return format!(
                 "nothing until {source} answers: only {source} knows whether a replay has sent them"
             );
@@ -149,9 +145,9 @@ impl MirrorView<'_> {
         let counts = rescues.iter().map(|rescue| rescue.records);
         let mut text = format!(
             "the repair of {} has saved {} that {} lacked then",
-            self.destination.name,
+            self.destination.name(),
             counted(counts.fold(0, i64::saturating_add)),
-            self.source.name
+            self.source.name()
         );
         for RescueTopic { name, records, .. } in rescues {
             text.push_str(&format!("\nrescue topic {name} has {}", counted(*records)));

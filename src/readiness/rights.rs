@@ -10,13 +10,14 @@ use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
 use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::read_only;
+use truemirror_inventory::{Access, ClusterInventory};
 use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
 
 use crate::Finding;
 use crate::Severity::{Note, Obstacle, Task};
-use crate::clusters::{Access, ClusterFacts};
 use crate::view::MirrorView;
 use crate::words::{TOPICS_IN_COMMAND, in_words};
 
@@ -25,17 +26,18 @@ const ON_PURPOSE: &str = "if that is on purpose, add the principal to \
 
 impl MirrorView<'_> {
     pub(crate) async fn rights_findings(&self, topics: &BTreeSet<Arc<str>>) -> Vec<Finding> {
-        if topics.is_empty() || self.source.listing.is_none() {
+        if topics.is_empty() || self.source.listing.is_unknown() {
             return Vec::new();
         }
 
         let access = match (&self.source.access, &self.destination.access) {
-            (Ok(source), Ok(destination)) => BySide {
+            (Seen::Is(source), Seen::Is(destination)) => BySide {
                 source,
                 destination,
             },
-            (Err(error), _) => return vec![hidden_acls(self.source, error)],
-            (_, Err(error)) => return vec![hidden_acls(self.destination, error)],
+            (Seen::Unknown(error), _) => return vec![hidden_acls(self.source, error)],
+            (_, Seen::Unknown(error)) => return vec![hidden_acls(self.destination, error)],
+            (Seen::Absent, _) | (_, Seen::Absent) => return Vec::new(),
         };
 
         let mut findings = match &access.source.acls {
@@ -48,8 +50,8 @@ impl MirrorView<'_> {
 
     fn hidden_users(&self, access: BySide<&Access>) -> Option<Finding> {
         let name = match side_with_hidden_users(access)? {
-            Side::Source => self.source.name,
-            Side::Destination => self.destination.name,
+            Side::Source => self.source.name(),
+            Side::Destination => self.destination.name(),
         };
         let text = format!("the logins of applications are not checked: {name} hides its users");
         let remedy = "compare the SCRAM users of both clusters yourself";
@@ -61,8 +63,8 @@ impl MirrorView<'_> {
             return None;
         }
 
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         Some(not_compared(
             &format!("{source} has no authorizer, so their principals are unknown"),
             format!("make sure that each application has its user and its ACLs at {destination}"),
@@ -162,8 +164,8 @@ impl MirrorView<'_> {
         gap: &Gap,
         settings: BySide<&Option<Settings>>,
     ) -> Finding {
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         let first_right = gap.rights.first();
         let right = first_right.map(right_in_words).unwrap_or_default();
 
@@ -224,12 +226,12 @@ impl MirrorView<'_> {
         let topics = Vec::from_iter(topics);
         let reason = format!(
             "no ACL of {} names an application of {}, so its clients may be super users",
-            self.source.name,
+            self.source.name(),
             in_words(&topics)
         );
         let remedy = format!(
             "make sure that each client has its user and its rights at {}",
-            self.destination.name
+            self.destination.name()
         );
         Some(not_compared(&reason, remedy).about(topics))
     }
@@ -284,7 +286,7 @@ impl MirrorView<'_> {
 
         let text = format!(
             "{} denies all users Write on the empty {}, and no mirror knows this ACL",
-            self.source.name,
+            self.source.name(),
             in_words(&fenced)
         );
         let command = self
@@ -299,8 +301,8 @@ impl MirrorView<'_> {
     fn missing_acls(&self, refused: &Gap, at_destination: &Settings) -> Option<Finding> {
         let grant = self.grant_command(refused.rights.first()?);
 
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         let mut text = format!(
             "{} cannot work at {destination}, which lacks or denies {} of the rights at {source}",
             principals_in_words(refused),
@@ -351,7 +353,7 @@ impl MirrorView<'_> {
             .map(|principal| in_prose(principal.strip_prefix("User:").unwrap_or(principal)))
             .collect();
 
-        let destination = self.destination.name;
+        let destination = self.destination.name();
         let text = format!(
             "{destination} lacks the SCRAM credentials of {}",
             abridged(&users, 5)
@@ -420,11 +422,11 @@ fn not_compared(reason: &str, remedy: String) -> Finding {
     Finding::new(Note, Code::NotChecked, text, remedy)
 }
 
-fn hidden_acls(facts: &ClusterFacts<'_>, error: &str) -> Finding {
+fn hidden_acls(facts: &ClusterInventory, error: &Unread) -> Finding {
     let tools = facts.cluster.tools();
     let grant = tools.grant(&["Describe"], &["--cluster"]);
     let finding = not_compared(
-        &format!("{} does not show its ACLs: {error}", facts.name),
+        &format!("{} does not show its ACLs: {error}", facts.name()),
         format!("compare them yourself, or {grant}"),
     );
     Finding {

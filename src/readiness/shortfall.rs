@@ -21,7 +21,7 @@ impl MirrorView<'_> {
             "the {} of {} has not ended, so it is unknown which records stay at {}",
             self.kind_of_move(topics.first()?).name(),
             in_words(&topics),
-            self.source.name
+            self.source.name()
         );
         let remedy = self.await_move();
         Some(Finding::new(Severity::Task, Code::StopRuns, text, remedy).about(topics))
@@ -29,7 +29,7 @@ impl MirrorView<'_> {
 
     /// The remedy while a switch or a failover runs.
     pub(crate) fn await_move(&self) -> String {
-        let destination = self.destination.name;
+        let destination = self.destination.name();
         format!("wait for its end, and start no client at {destination} before")
     }
 
@@ -50,8 +50,8 @@ impl MirrorView<'_> {
             loss.amount()
         } else {
             loss.in_words(BySide {
-                source: self.source.name,
-                destination: self.destination.name,
+                source: self.source.name(),
+                destination: self.destination.name(),
             })
         };
         let left = match (loss == Loss::NONE, counts.fold(0, i32::saturating_add)) {
@@ -61,12 +61,12 @@ impl MirrorView<'_> {
         };
 
         let topics: Vec<_> = results.into_keys().collect();
-        let source = self.source.name;
+        let source = self.source.name();
         let is_certain = loss.records().least > 0;
         let lacks = if is_certain { "lacks" } else { "can lack" };
         let text = format!(
             "{} {lacks} records of {} that only {source} has\nthe {} has left {left}",
-            self.destination.name,
+            self.destination.name(),
             in_words(&topics),
             self.kind_of_move(topics.first()?).name()
         );

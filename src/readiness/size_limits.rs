@@ -11,8 +11,8 @@ use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::size_limit::RaisedLimit;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{Copies, read_copies};
 
-use crate::loss::{Copies, read_copies};
 use crate::verdict::{Finding, Severity};
 use crate::view::MirrorView;
 use crate::words::{for_command, in_words};
@@ -59,7 +59,7 @@ impl MirrorView<'_> {
             let indexes = limit.log_ends.offsets.keys();
             partitions.extend(indexes.map(|index| TopicPartition::of(name, *index)));
         }
-        let logs = read_copies(active.cluster, &partitions, active.time_limit).await;
+        let logs = read_copies(&active.cluster, &partitions, active.time_limit).await;
         let (free, waiting): (RaisedLimits, RaisedLimits) = limits
             .into_iter()
             .partition(|(name, limit)| can_go_back(name, limit, &logs));
@@ -80,7 +80,7 @@ impl MirrorView<'_> {
             "truemirror has raised retention.bytes of {} on {}, because a copy can be larger than \
              its original\n{first} has {} instead of {}",
             in_words(&topics),
-            self.cluster(side).name,
+            self.cluster(side).name(),
             limit.raised,
             limit.original
         );
@@ -101,7 +101,7 @@ impl MirrorView<'_> {
         let text = format!(
             "retention.bytes of {} on {} can go back to its original value",
             in_words(&topics),
-            active.name
+            active.name()
         );
         let tools = active.cluster.tools();
         let commands = limits

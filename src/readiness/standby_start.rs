@@ -71,8 +71,8 @@ impl MirrorView<'_> {
             .map(|partition| Arc::clone(&partition.topic))
             .collect();
         let topics = Vec::from_iter(topics);
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
 
         let consequence = match readers.map(|readers| Vec::from_iter(readers.groups)) {
             Some(groups) if groups.is_empty() => {
@@ -186,7 +186,7 @@ impl MirrorView<'_> {
         retention_ms: i64,
     ) -> Option<TopicPartition> {
         let kept_from_ms = truemirror_host::wall_clock_ms().saturating_sub(retention_ms);
-        let cluster = self.source.cluster;
+        let cluster = &self.source.cluster;
         let first_kept = first_record_since(
             cluster,
             &partition,

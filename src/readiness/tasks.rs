@@ -73,7 +73,7 @@ impl MirrorView<'_> {
             );
         }
 
-        let source = self.source.name;
+        let source = self.source.name();
         let remedy =
             format!("keep the original at {source}, and decide which cluster its clients use");
         self.task(Code::IncompleteCopy, texts, &remedy)
@@ -85,17 +85,17 @@ impl MirrorView<'_> {
             let writes = record
                 .late_writes()
                 .filter(|_| !self.conflicts.contains(name))?;
-            let text = writes.in_words(self.source.name, self.kind_of_move(name).name());
+            let text = writes.in_words(self.source.name(), self.kind_of_move(name).name());
             Some((Arc::clone(name), text))
         });
-        let remedy = format!("move the producers to {}", self.destination.name);
+        let remedy = format!("move the producers to {}", self.destination.name());
         self.task(Code::WritesAfterStop, texts.collect(), &remedy)
     }
 
     fn missing_records(&self) -> Option<Finding> {
         let partitions = self.states.partitions_of(self.mirror).into_iter();
         let texts = partitions.filter_map(|(key, value)| {
-            Some((key.partition.topic, value.doubts.facts(self.source.name)?))
+            Some((key.partition.topic, value.doubts.facts(self.source.name())?))
         });
         let remedy = "tell the owners of the topic";
         self.task(Code::RecordsMissing, texts.collect(), remedy)
@@ -116,7 +116,7 @@ impl MirrorView<'_> {
             let text = format!(
                 "{} removed the offsets {} before they were copied or rescued, so their records \
                  are lost",
-                self.destination.name,
+                self.destination.name(),
                 abridged(&Vec::from_iter(ranges), RANGES_IN_SENTENCE)
             );
             (name, text)

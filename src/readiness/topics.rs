@@ -60,7 +60,7 @@ impl MirrorView<'_> {
         let mut moving = self.active_at_source.clone();
         let ended = self.ended_topics();
 
-        if let (Some(source), Some(_)) = (&self.source.listing, &self.destination.listing) {
+        if let (Some(source), Some(_)) = (self.source.metadata(), self.destination.metadata()) {
             match self.plan {
                 Some(plan) if self.is_local || self.states.is_loaded() => {
                     self.apply_plan(plan, &ended, &mut moving, &mut problems);
@@ -83,7 +83,7 @@ impl MirrorView<'_> {
         if let Some(only_at_source) = problems.by_cause.get(&UnreadyCause::OnlyAtStandby) {
             moving.extend(only_at_source.topics.iter().cloned());
         }
-        if self.source.listing.is_none() && self.leads() {
+        if self.source.listing.is_unknown() && self.leads() {
             moving.extend(self.topics_without_direction());
         }
         moving.retain(|name| !self.source.lacks_topic(name));
@@ -141,7 +141,7 @@ impl MirrorView<'_> {
         }
         let filter = self.pairing?.recorded_filter(self.mirror)?;
         let selected = TopicSelector::new(self.mirror, &filter);
-        let selected = selected.selected(self.source.listing.as_ref()?);
+        let selected = selected.selected(self.source.listing.value()?);
 
         let mut topics: Vec<_> = selected.iter().map(|(name, _)| Arc::clone(name)).collect();
         topics.retain(|name| {
@@ -155,12 +155,12 @@ impl MirrorView<'_> {
 
         let text = format!(
             "only truemirror at {} selects {}, so this site does not check them",
-            self.destination.name,
+            self.destination.name(),
             in_words(&topics)
         );
         let remedy = format!(
             "run on a host at {}: truemirror status",
-            self.destination.name
+            self.destination.name()
         );
         Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
     }
@@ -238,8 +238,8 @@ impl MirrorView<'_> {
                 pair_record: pair_record.as_ref(),
                 partitions: &partitions,
                 listings: BySide {
-                    source: self.source.listing.as_deref(),
-                    destination: self.destination.listing.as_deref(),
+                    source: self.source.metadata(),
+                    destination: self.destination.metadata(),
                 },
             };
             match facts.problem() {
@@ -266,12 +266,13 @@ impl MirrorView<'_> {
         let selection = self
             .inspector
             .selector
-            .selection(name, self.source.listing.as_ref()?);
+            .selection(name, self.source.listing.value()?);
         (selection == TopicSelection::OriginUnknown).then(|| {
             format!(
                 "\ntruemirror has not read the state topic on {}, so it cannot tell whether this \
                  topic was copied from {}",
-                self.source.name, self.destination.name
+                self.source.name(),
+                self.destination.name()
             )
         })
     }
@@ -325,7 +326,7 @@ impl MirrorView<'_> {
                 return false;
             }
 
-            let listed_source = self.source.listing.is_some().then_some(source_id);
+            let listed_source = self.source.listing.is_known().then_some(source_id);
             let has_pair = self.pairing.is_some();
             noted.contains(name) || has_ended(record, listed_source, destination_id, has_pair)
         });
@@ -333,8 +334,8 @@ impl MirrorView<'_> {
     }
 
     async fn topic_finding(&self, problem: &Problem, topics: &[Arc<str>]) -> Finding {
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         let words = in_words(topics);
         let detail = &problem.detail;
 
@@ -463,8 +464,8 @@ impl MirrorView<'_> {
             None => format!("run {}", self.command("start", topics)),
         };
 
-        let source = self.source.name;
-        let destination = self.destination.name;
+        let source = self.source.name();
+        let destination = self.destination.name();
         let deletion = self.deletion(Side::Source, topics).await;
         let remedy = match &deletion {
             Deletion::Harmless { command } => {

@@ -9,9 +9,9 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::TopicId;
+use truemirror_inventory::ClusterInventory;
 
 use crate::Inspector;
-use crate::clusters::ClusterFacts;
 use crate::words::in_command;
 
 /// One mirror of either site during an inspection. "Source" and "destination" are those of this
@@ -31,8 +31,8 @@ pub(crate) struct MirrorView<'v> {
     pub(crate) plan: Option<&'v Plan>,
     /// Empty for the mirror at the other site, whose processes are not asked.
     pub(crate) observations: &'v Observations,
-    pub(crate) source: &'v ClusterFacts<'v>,
-    pub(crate) destination: &'v ClusterFacts<'v>,
+    pub(crate) source: &'v ClusterInventory,
+    pub(crate) destination: &'v ClusterInventory,
     /// The topics that clients use at the source.
     pub(crate) active_at_source: &'v BTreeSet<Arc<str>>,
     /// The topics that clients use at the destination.
@@ -59,7 +59,7 @@ impl MirrorView<'_> {
         })
     }
 
-    pub(crate) const fn cluster(&self, side: Side) -> &ClusterFacts<'_> {
+    pub(crate) const fn cluster(&self, side: Side) -> &ClusterInventory {
         match side {
             Side::Source => self.source,
             Side::Destination => self.destination,

@@ -11,8 +11,9 @@ use truemirror_coordinator::ReadModel;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_host::boxed;
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_configs, topic_configs};
-use truemirror_preflight::mirrors::{Endpoint, UnknownMirror, selected};
+use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_preflight::survey::{self, Connected, connect};
 use truemirror_terminal::arguments::ConfigArgs;
 
@@ -79,7 +80,7 @@ async fn stopped_configs(
     let connection = destination.any().await.map_err(|error| error.found)?;
     let mut topics = BTreeMap::new();
     for names in names.chunks(DESCRIBED_AT_ONCE) {
-        let described = describe_configs(&connection, names, destination.timeout).await;
+        let described = describe_configs(&connection, names, destination.time_limit).await;
         let described = described.map_err(|error| chain(&error).to_string())?;
 
         for (topic, configs) in described {
@@ -109,7 +110,7 @@ fn restored_configs(
             restored.insert(topic, Vec::new());
         }
     }
-    restored.retain(|topic, _| destination.metadata.topics.contains_key(topic));
+    restored.retain(|topic, _| destination.listing.topics.contains_key(topic));
 
     // Another mirror may hold a topic that this mirror has stopped.
     for mirror in states.mirrors().keys() {

@@ -18,8 +18,9 @@ use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::drill::canary_topic;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::cluster::Cluster;
-use truemirror_preflight::mirrors::{Endpoint, NotOneMirror, only};
+use truemirror_preflight::mirrors::{NotOneMirror, only};
 use truemirror_terminal::arguments::ConfigArgs;
 
 use self::canary::{Canary, StepError};

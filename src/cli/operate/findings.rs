@@ -1,18 +1,16 @@
 //! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`.
 //! Must not judge a cluster.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::{Depth, Finding, Report, Severity, SwitchVerdict};
+use truemirror_readiness::{Depth, Finding, Report, Severity, StopVerdict, SwitchVerdict};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-use super::question::SourceContact;
 use super::server::{OperateError, Server, ServerArgs};
 
 /// A switch takes a cluster for dead after this time.
@@ -74,61 +72,6 @@ pub(super) enum Haste {
     Thorough,
 }
 
-/// The part of the verdict that concerns a stop.
-#[derive(Debug, Default)]
-pub(super) struct StopVerdict {
-    /// The findings about records and topics that the stop leaves behind. The stop has its own
-    /// words for a dead source.
-    pub(super) losses: Vec<Finding>,
-    /// The selected topics whose clients may use the source, with or without a copy.
-    pub(super) topics: BTreeSet<String>,
-    /// The topics that have partitions without a copy.
-    pub(super) incomplete: BTreeSet<String>,
-    /// The topics whose copy is missing their first records.
-    pub(super) starting_late: BTreeSet<String>,
-    /// Why the source can have records in other topics, too.
-    pub(super) doubt: Option<String>,
-    pub(super) contact: SourceContact,
-    /// The destination is active for all topics of a pair, and the source answers.
-    pub(super) is_settled: bool,
-}
-
-impl StopVerdict {
-    fn of(report: Report, mirror: &str, selection: &Selection) -> Self {
-        let own = report.mirrors.iter().find(|own| own.mirror == mirror);
-        let mut topics: BTreeSet<_> = own.iter().flat_map(|own| own.topics.clone()).collect();
-        let contact = own
-            .map(|own| SourceContact::of(&own.source))
-            .unwrap_or_default();
-        let stands_by = own.is_some_and(|own| own.pair.is_some() && own.stands_by());
-        let other_site = own
-            .filter(|own| own.pair.is_some() && own.topics.is_empty())
-            .filter(|own| own.source.answers == Some(false))
-            .map(|own| format!("{} does not answer, and may have clients", own.source.name));
-
-        let mut findings = report.into_findings(mirror, |topic| selection.contains(topic));
-        let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());
-        let doubt = doubts().find_map(|doubt| doubt.text.lines().next().map(str::to_owned));
-        topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
-        topics.retain(|topic| selection.contains(topic));
-
-        findings.retain(Finding::is_warning_of_failover);
-        let topics_with = |code| {
-            let losses = findings.iter().filter(|loss| loss.is(code));
-            losses.flat_map(|loss| loss.topics.clone()).collect()
-        };
-        Self {
-            incomplete: topics_with(Code::NotCopied),
-            starting_late: topics_with(Code::StandbyStartsLate),
-            is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
-            contact,
-            losses: findings,
-            topics,
-            doubt: doubt.or(other_site),
-        }
-    }
-}
-
 pub(super) async fn of_stop(
     args: &ServerArgs,
     mirror: &str,
@@ -151,7 +94,7 @@ pub(super) async fn of_stop(
 
     let response = request_report(args, &request, timeout.min(args.timeout)).await;
     match response {
-        Ok(report) => StopVerdict::of(report, mirror, selection),
+        Ok(report) => StopVerdict::of(report, mirror, |topic| selection.contains(topic)),
         // The stop itself reports these errors.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
             doubt: Some(error.first_line()),

@@ -12,6 +12,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
+use truemirror_readiness::{SourceContact, StopVerdict};
 use truemirror_terminal::output::plain_table;
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
@@ -22,9 +23,7 @@ use truemirror_wire::reason_text;
 
 use super::arguments::LimitArgs;
 use super::causes::{by_cause, in_state};
-use super::findings::StopVerdict;
 use super::members::{find_mirror, gather, merge};
-use super::question::SourceContact;
 use super::server::{OperateError, Server, ServerArgs};
 use super::show::{known_duration, state_of};
 

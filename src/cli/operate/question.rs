@@ -5,35 +5,13 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::side::BySide;
-use truemirror_readiness::ClusterState;
+use truemirror_readiness::SourceContact;
 use truemirror_terminal::output::{abridged, counted};
 
 use super::clusters::Clusters;
 use super::topics::TopicArgs;
 
 const NAMED_TOPICS: usize = 5;
-
-/// The contact to the cluster that a failover leaves.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum SourceContact {
-    Answers,
-    /// A broker lives, but a login, TLS or a quota is in the way.
-    Hindered,
-    Silent,
-    #[default]
-    Unknown,
-}
-
-impl SourceContact {
-    pub(super) const fn of(source: &ClusterState) -> Self {
-        match source.answers {
-            Some(true) => Self::Answers,
-            Some(false) if source.is_hindered => Self::Hindered,
-            Some(false) => Self::Silent,
-            None => Self::Unknown,
-        }
-    }
-}
 
 pub(super) struct Question<'q> {
     pub(super) clusters: &'q Clusters,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_readiness::{SourceContact, StopVerdict};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::arguments::StopFlags;
@@ -14,9 +15,8 @@ use super::change::TopicCommand;
 use super::consent::Consent;
 use super::console::{eprint, print};
 use super::epochs;
-use super::findings::StopVerdict;
 use super::forecast::{self, Extent, Forecast, Losses, halted};
-use super::question::{Question, SourceContact};
+use super::question::Question;
 use super::server::OperateError;
 use super::topics::Resolved;
 use super::writable::is_becoming_writable;

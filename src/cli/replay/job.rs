@@ -6,9 +6,9 @@ use std::sync::Arc;
 use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::error_chain::chain;
+use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, Unwritable};
 use truemirror_rescue::replay::{Outcome, Place, Progress, Replay, ReplayError, Route};
 
-use super::clusters::{Clusters, ClustersError, RescueTopic, Unwritable};
 use super::report::{Ending, raced_line};
 use crate::progress::{ProgressText, with_progress};
 

@@ -1,7 +1,6 @@
 //! `truemirror replay`: chooses the rescue topics, asks for confirmation, and prints the result.
 //! Must not read or send records itself: `truemirror_rescue::replay` does.
 
-mod clusters;
 mod job;
 mod report;
 mod summary;
@@ -14,12 +13,12 @@ use clap::Args;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
+use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic};
 use truemirror_rescue::replay::{Journal, OnDoubt, Outcome, Reach, Replay, ReplayError, Sibling};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::Selection;
 use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
 
-use self::clusters::{Clusters, ClustersError, RescueTopic};
 use self::job::{Job, Mode};
 use self::report::{Ending, Row};
 use self::summary::Summary;

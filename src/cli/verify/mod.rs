@@ -14,10 +14,10 @@ use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
-use truemirror_preflight::mirrors::{Endpoint, UnknownMirror, selected};
-use truemirror_preflight::survey;
+use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_verify::{
@@ -213,9 +213,9 @@ async fn verify_mirror(
 
 /// The state topic of a cluster, which has the history of the topics.
 async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>, ClusterError> {
-    let metadata = cluster.refresh(Topics::All).await?;
     let timeout = config.destination.connection.request_timeout;
-    Ok(survey::state::content(&config.state, cluster, &metadata, timeout).await)
+    let listed = Listed::list(cluster, Topics::All, timeout).await?;
+    Ok(listed.states_or_empty(&config.state.topic).await.ok())
 }
 
 /// Checks that both clusters respond and have the right cluster ids.

@@ -16,10 +16,9 @@ use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{Copies, Originals, read_copies, read_originals};
 use truemirror_kafka::cluster::{Metadata, Topics};
-use truemirror_readiness::loss::{
-    Copies, Effort, LossMeter, Originals, read_copies, read_originals,
-};
+use truemirror_readiness::loss::{Effort, LossMeter};
 use truemirror_sync::jobs::context::MirrorContext;
 
 use self::scope::{Partitions, covered_partitions};

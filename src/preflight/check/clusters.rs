@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 use truemirror_config as config;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::cluster::cluster_id_of;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
@@ -33,7 +34,6 @@ use truemirror_wire::schema::Request;
 
 use super::cause::{Observation, RowCause};
 use super::report::{CheckReport, some};
-use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected, Remedy};
 
 /// An API that truemirror uses.
@@ -159,7 +159,7 @@ async fn check_connections(
         }
     };
 
-    let metadata = &connected.metadata;
+    let metadata = &connected.listing;
     for (server, outcome) in servers.iter().zip(outcomes) {
         let Ok(Some(cluster_id)) = outcome else {
             continue;
@@ -245,7 +245,7 @@ fn remedy(error: &ConnectError) -> &'static str {
 }
 
 fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
-    let brokers = connected.metadata.brokers.iter();
+    let brokers = connected.listing.brokers.iter();
     let brokers = brokers.map(|(id, node)| (id, format!("{id} at {}", node.address)));
     let names: BTreeMap<_, _> = brokers.collect();
 

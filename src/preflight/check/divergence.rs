@@ -40,7 +40,7 @@ async fn check_recreation(
     let destination = pair.destination;
     let existing: Vec<_> = planned
         .keys()
-        .filter(|name| destination.metadata.topics.contains_key(*name))
+        .filter(|name| destination.listing.topics.contains_key(*name))
         .cloned()
         .collect();
     let lacking = topics_without_rights(connection, pair, &existing, &[]).await;
@@ -97,7 +97,7 @@ async fn topics_without_rights(
     topics: &[Arc<str>],
     operations: &[Operation],
 ) -> Vec<Arc<str>> {
-    let timeout = pair.destination.timeout;
+    let timeout = pair.destination.time_limit;
     let rights = allowed(connection, topics, timeout).await;
 
     let mut lacking = Vec::new();

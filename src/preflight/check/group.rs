@@ -32,7 +32,7 @@ pub(super) async fn group(
     report: &mut CheckReport,
 ) {
     let id: Arc<str> = group.id.as_str().into();
-    let describe = |connection| describe_group(connection, &id, destination.timeout);
+    let describe = |connection| describe_group(connection, &id, destination.time_limit);
     let responses = destination.on_each_broker(describe).await;
     let grant = || Remedy::grant(&destination.tools, &["Read"], &["--group", &id]);
 

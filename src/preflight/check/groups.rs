@@ -51,7 +51,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
 /// gets a row.
 async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<str>> {
     let source = pair.source;
-    let responses = source.on_each_broker(|connection| list_groups(connection, source.timeout));
+    let responses = source.on_each_broker(|connection| list_groups(connection, source.time_limit));
 
     let mut groups: BTreeSet<Arc<str>> = BTreeSet::new();
     for (broker, response) in responses.await {
@@ -92,7 +92,7 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
         &source.cluster,
         is_selected,
         std::iter::empty(),
-        source.timeout,
+        source.time_limit,
     );
     let at_source = at_source.await?.unwrap_or_default();
 
@@ -121,7 +121,7 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     }
 
     let cluster = &destination.cluster;
-    let timeout = destination.timeout;
+    let timeout = destination.time_limit;
     let Some(at_destination) = read_group_configs(cluster, &groups, timeout).await? else {
         let found = format!(
             "{} is older than Kafka 4.0: {} lose their configs",
@@ -205,7 +205,7 @@ async fn sees_all(source: &Connected, scopes: &[Scope]) -> bool {
     };
 
     let names: Vec<Arc<str>> = scopes.iter().map(|scope| scope.example().into()).collect();
-    let described = describe_groups(&connection, &names, source.timeout).await;
+    let described = describe_groups(&connection, &names, source.time_limit).await;
     described.is_ok_and(|groups| {
         let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
         codes.all(|code| code != ErrorCode::GROUP_AUTHORIZATION_FAILED)
@@ -221,7 +221,7 @@ async fn check_commit_right(
 ) {
     const CHECK: &str = "group permissions";
     let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(groups);
-    let describe = |connection| describe_groups(connection, some_groups, destination.timeout);
+    let describe = |connection| describe_groups(connection, some_groups, destination.time_limit);
 
     let mut lacking: BTreeSet<Arc<str>> = BTreeSet::new();
     for (broker, response) in destination.on_each_broker(describe).await {

@@ -20,8 +20,8 @@ use crate::survey::topics::configs;
 pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckReport) {
     let source = pair.source;
     let label = pair.mirror.name.as_str();
-    let source_metadata = Arc::clone(&source.metadata);
-    let destination_metadata = Arc::clone(&pair.destination.metadata);
+    let source_metadata = Arc::clone(&source.listing);
+    let destination_metadata = Arc::clone(&pair.destination.listing);
     let selected = pair
         .selected()
         .into_iter()

@@ -10,7 +10,7 @@ use crate::survey::Connected;
 
 /// The number of partitions that the mirror selects at its source.
 pub(super) fn selected_partitions(selector: &TopicSelector, source: &Connected) -> usize {
-    let topics = selector.selected(&source.metadata).into_iter();
+    let topics = selector.selected(&source.listing).into_iter();
     topics.map(|(_, topic)| topic.partitions.len()).sum()
 }
 

@@ -39,6 +39,7 @@ use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
 use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
 use self::cause::{Observation, RowCause};
@@ -52,7 +53,6 @@ use self::report::CheckReport;
 pub use self::report::Verdict;
 pub use self::service_access::unreadable_for_service;
 pub use self::table::{Findings, Table, TableRow};
-use super::mirrors::Endpoint;
 use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
@@ -348,7 +348,7 @@ fn check_cluster_id(
     report: &mut CheckReport,
 ) {
     const CHECK: &str = "cluster id";
-    let id_of = |connected: &Connected| connected.metadata.cluster_id.clone();
+    let id_of = |connected: &Connected| connected.listing.cluster_id.clone();
     let Some(source_id) = id_of(source) else {
         return report.warn(
             CHECK,
@@ -395,7 +395,7 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
         return;
     };
 
-    let timeout = destination.timeout;
+    let timeout = destination.time_limit;
     match describe_broker_configs(connection, *broker, timeout).await {
         Ok(configs) => {
             let value = configs

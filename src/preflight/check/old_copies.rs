@@ -19,7 +19,7 @@ pub(super) fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     } = pair.config.cluster_names(pair.mirror);
     let prefix = format!("{destination}.");
 
-    let at_destination = &pair.destination.metadata.topics;
+    let at_destination = &pair.destination.listing.topics;
     let would_return = |name: &&Arc<str>| {
         let has_original = name
             .strip_prefix(&prefix)

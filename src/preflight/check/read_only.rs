@@ -70,7 +70,7 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
     let group = probe_group(rand::random());
 
     for (broker, connection) in &destination.brokers {
-        match no_super_user(connection, &group, destination.timeout).await {
+        match no_super_user(connection, &group, destination.time_limit).await {
             Ok(None) => {}
             Ok(Some(message)) => {
                 let found = format!(

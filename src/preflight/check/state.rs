@@ -33,7 +33,7 @@ pub(super) async fn topic(
     report: &mut CheckReport,
 ) {
     let name: Arc<str> = state.topic.as_str().into();
-    match Unwritable::find(&destination.cluster, &name, destination.timeout).await {
+    match Unwritable::find(&destination.cluster, &name, destination.time_limit).await {
         // The rows below name all missing rights.
         Ok(None | Some(Unwritable::Denied)) => {}
         Ok(Some(cause)) => {
@@ -52,7 +52,7 @@ pub(super) async fn topic(
         ),
     }
 
-    match destination.metadata.topics.get(&name) {
+    match destination.listing.topics.get(&name) {
         Some(topic) if topic.error.is_none() => {
             existing(state, topic.partitions.len(), destination, report).await
         }
@@ -114,7 +114,7 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     };
 
     let names = [Arc::clone(name)];
-    let allowed = match allowed(connection, &names, destination.timeout).await {
+    let allowed = match allowed(connection, &names, destination.time_limit).await {
         Ok(allowed) => allowed,
         Err(error) => {
             return report.fail(

@@ -166,7 +166,7 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
 /// Adds a row for each pattern without a match, and for each topic that a ring leaves out.
 fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
     let mirror = pair.mirror;
-    let source = &pair.source.metadata;
+    let source = &pair.source.listing;
     let tools = &pair.source.tools;
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
@@ -174,7 +174,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
     // Before the first run, only one cluster of a pair has the topics.
     let mut names: Vec<_> = source.topics.keys().collect();
     if mirror.pair.is_some() && pair.states.mirrors().is_empty() {
-        names.extend(pair.destination.metadata.topics.keys());
+        names.extend(pair.destination.listing.topics.keys());
     }
     let used: BTreeSet<&str> = names
         .into_iter()
@@ -224,7 +224,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
 
 /// The topics to mirror. Adds a row for each selected topic that cannot be mirrored.
 fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
-    let source = &pair.source.metadata;
+    let source = &pair.source.listing;
     let tools = &pair.source.tools;
     let label = pair.mirror.name.as_str();
     let filter = &pair.mirror.topics.filter;
@@ -279,7 +279,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
 /// The destination then refuses each topic for this one cause.
 fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
     usize::try_from(mirror.topics.replication_factor)
-        .is_ok_and(|factor| factor > destination.metadata.brokers.len())
+        .is_ok_and(|factor| factor > destination.listing.brokers.len())
 }
 
 /// Judges the topics that `run` would create. The verdict has a note about the existing copies.
@@ -292,7 +292,7 @@ fn check_replication(
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
     let factor = mirror.topics.replication_factor;
-    let brokers = destination.metadata.brokers.len();
+    let brokers = destination.listing.brokers.len();
     if lacks_brokers(mirror, destination) {
         return report.fail(
             CHECK,
@@ -317,7 +317,7 @@ fn check_replication(
     let less_durable: Vec<Arc<str>> = matched
         .iter()
         .filter(|(name, original)| {
-            destination.metadata.id_of(name).is_none() && loses_replicas(original)
+            destination.listing.id_of(name).is_none() && loses_replicas(original)
         })
         .map(|(name, _)| Arc::clone(name))
         .collect();
@@ -366,7 +366,7 @@ async fn check_permissions(
     )
     .await;
 
-    let copy_of = |name: &Arc<str>| destination.metadata.topics.get(name);
+    let copy_of = |name: &Arc<str>| destination.listing.topics.get(name);
     let (growing, settled): (Vec<_>, Vec<_>) = names
         .into_iter()
         .filter(|name| copy_of(name).is_some())
@@ -419,7 +419,7 @@ async fn check_rights(
         Ok(connection) => connection,
         Err(error) => return fail(chain(&error).to_string()),
     };
-    let allowed = match allowed(&connection, topics, cluster.timeout).await {
+    let allowed = match allowed(&connection, topics, cluster.time_limit).await {
         Ok(allowed) => allowed,
         Err(error) => return fail(chain(&error).to_string()),
     };

@@ -68,7 +68,7 @@ async fn watch_growth(pair: &Pair<'_>, topics: &[Arc<str>]) -> Option<Growth> {
     let read_ends = || {
         topic_ends(
             &source.cluster,
-            &source.metadata,
+            &source.listing,
             topics,
             OffsetKind::LastStable,
         )
@@ -111,7 +111,7 @@ async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
         let mut fastest = Duration::MAX;
         for _ in 0..PINGS {
             let sent_at = Instant::now();
-            broker.ping(pair.destination.timeout).await.ok()?;
+            broker.ping(pair.destination.time_limit).await.ok()?;
             fastest = fastest.min(sent_at.elapsed());
         }
         slowest = slowest.max(fastest);

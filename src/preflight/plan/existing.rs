@@ -114,7 +114,7 @@ pub(crate) struct Restarts {
 /// A row for each existing topic with a partition that is not being copied, or for each partition
 /// that `run` truncates.
 pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
-    let settings = Settings::of(pair.mirror, pair.destination.timeout);
+    let settings = Settings::of(pair.mirror, pair.destination.time_limit);
     let mirror = &settings.mirror;
     let states = |name: &Arc<str>, partitions: i32| {
         let state = |index| {
@@ -147,7 +147,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
         there: there
             .as_ref()
             .ok()
-            .zip(pair.destination.metadata.cluster_id.as_ref()),
+            .zip(pair.destination.listing.cluster_id.as_ref()),
     };
 
     let destination = &pair.destination.cluster;
@@ -163,8 +163,8 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let mut restarts = Restarts::default();
     let mut outcomes = BTreeMap::new();
     for name in existing {
-        let at_source = pair.source.metadata.topics.get(name);
-        let at_destination = pair.destination.metadata.topics.get(name);
+        let at_source = pair.source.listing.topics.get(name);
+        let at_destination = pair.destination.listing.topics.get(name);
         let Some((at_source, at_destination)) = at_source.zip(at_destination) else {
             continue;
         };

@@ -24,10 +24,11 @@ use truemirror_config::Config;
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
+use truemirror_inventory::Endpoint;
 
 pub use self::rows::{Action, Plan, Row};
 pub use self::text::Detail;
-use super::mirrors::{Endpoint, UnknownMirror, selected};
+use super::mirrors::{UnknownMirror, selected};
 use super::survey::topics::plan_topics;
 use super::survey::{self, Connected, Pair, SurveyError, connect};
 
@@ -140,13 +141,13 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
 
 /// A row if the source is the wrong cluster: the mirror does nothing then.
 pub(super) fn wrong_source_row(pair: &Pair<'_>) -> Option<Row> {
-    let source_id = pair.source.metadata.cluster_id.as_ref()?;
+    let source_id = pair.source.listing.cluster_id.as_ref()?;
     let refused = |message: String| {
         let row = pair.row(rows::SOURCE, source_id.to_string(), Action::Refused);
         Some(row.remark(message))
     };
 
-    if pair.destination.metadata.cluster_id.as_ref() == Some(source_id) {
+    if pair.destination.listing.cluster_id.as_ref() == Some(source_id) {
         return refused(format!(
             "{source} and {destination} are the same cluster: correct bootstrap_servers \
              of one of them",

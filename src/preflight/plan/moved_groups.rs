@@ -82,7 +82,7 @@ async fn read_once<'c>(
 ) -> Result<&'c ClusterCommits, Unknown> {
     let commits = match known.take() {
         Some(commits) => commits,
-        None => ClusterCommits::read(&connected.cluster, connected.timeout).await?,
+        None => ClusterCommits::read(&connected.cluster, connected.time_limit).await?,
     };
     Ok(known.insert(commits))
 }

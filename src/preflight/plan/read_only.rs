@@ -96,7 +96,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
 async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, SurveyError> {
     let destination = pair.destination;
     let group = probe_group(rand::random());
-    let proof = no_super_user(&destination.any().await?, &group, destination.timeout).await;
+    let proof = no_super_user(&destination.any().await?, &group, destination.time_limit).await;
     proof.map_err(|error| destination.refused(&error, "Describe"))
 }
 

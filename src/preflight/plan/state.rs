@@ -16,7 +16,7 @@ pub(super) fn row(state: &config::State, action: Action, error: &SurveyError) ->
 /// The rows of a new topic, or the errors of an existing one.
 pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<Row> {
     let refused = |error| row(state, Action::Refused, &error);
-    if let Some(topic) = destination.metadata.topics.get(&*state.topic) {
+    if let Some(topic) = destination.listing.topics.get(&*state.topic) {
         let (errors, _) = errors(state, topic.partitions.len(), destination).await;
         return errors.into_iter().map(refused).collect();
     }

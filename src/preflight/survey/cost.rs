@@ -72,13 +72,13 @@ pub async fn estimate(pair: &Pair<'_>, topics: &[Arc<str>], deleted: &BTreeSet<A
     let destination = pair.destination;
     let brokers: Vec<BrokerId> = destination.brokers.iter().map(|(id, _)| *id).collect();
     let cleaner_obstacle = if needs_cleaner(&stretches.topics) {
-        broker_obstacle(&destination.cluster, &brokers, destination.timeout).await
+        broker_obstacle(&destination.cluster, &brokers, destination.time_limit).await
     } else {
         Ok(None)
     };
     let excluded = excluded_key(|key| pair.mirror.topics.config_exclude.matches(key));
 
-    let nodes = destination.metadata.brokers.values();
+    let nodes = destination.listing.brokers.values();
     let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
     let memory_bytes = pair.config.limits.memory_bytes / pair.config.mirrors.len().max(1);
     let setup = Setup {

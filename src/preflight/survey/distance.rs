@@ -34,7 +34,7 @@ pub async fn measure(config: &Config, mirror: &Mirror, source: &Connected) -> Op
         // A further measurement can only lower the need, so the search ends without one.
         need(round_trip)?;
         let sent_at = Instant::now();
-        nearest.ping(source.timeout).await.ok()?;
+        nearest.ping(source.time_limit).await.ok()?;
         round_trip = round_trip.min(sent_at.elapsed());
     }
     need(round_trip)

@@ -11,8 +11,8 @@ pub(crate) mod topics;
 pub mod verdicts;
 
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use truemirror_config::{Config, Mirror};
@@ -22,11 +22,12 @@ use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
+use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_quotas;
 use truemirror_kafka::admin::{AdminError, describe_cluster};
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_removal as removal;
@@ -34,20 +35,24 @@ use truemirror_wire::error_code::ErrorCode;
 
 pub use self::error::SurveyError;
 pub(crate) use self::error::{ClusterRefusal, Remedy};
-use super::mirrors::Endpoint;
 
-/// A reachable cluster.
+/// The connections to each broker of a listed cluster, for the checks that ask all of them.
 pub struct Connected {
-    pub cluster: Cluster,
-    pub metadata: Arc<Metadata>,
+    inventory: Listed,
     /// The reachable brokers, the controller first: only the controller handles some calls.
     pub(crate) brokers: Vec<(BrokerId, Connection)>,
     /// The other brokers.
     pub(crate) silent: Vec<(BrokerId, ConnectError)>,
     /// For printed commands.
     pub(crate) tools: Tools,
-    /// Time limit for each response.
-    pub timeout: Duration,
+}
+
+impl Deref for Connected {
+    type Target = Listed;
+
+    fn deref(&self) -> &Listed {
+        &self.inventory
+    }
 }
 
 /// Reads the metadata of all topics and connects to every broker.
@@ -63,8 +68,9 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             SurveyError::new(error.to_string(), remedy)
         })?;
 
-        let metadata = match cluster.refresh(Topics::All).await {
-            Ok(metadata) => metadata,
+        let time_limit = endpoint.connection.request_timeout;
+        let inventory = match Listed::list(&cluster, Topics::All, time_limit).await {
+            Ok(inventory) => inventory,
             Err(error) => {
                 cluster.close().await;
                 let found = chain(&error).to_string();
@@ -72,7 +78,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             }
         };
 
-        let ids = metadata.brokers.keys();
+        let ids = inventory.listing.brokers.keys();
         let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
         let mut brokers = Vec::new();
         let mut silent = Vec::new();
@@ -82,25 +88,18 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
                 Err(error) => silent.push((*id, error)),
             }
         }
-        brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
+        brokers.sort_by_key(|(id, _)| inventory.listing.controller != Some(*id));
 
         Ok(Connected {
             tools: cluster.tools(),
-            cluster,
-            metadata,
+            inventory,
             brokers,
             silent,
-            timeout: endpoint.connection.request_timeout,
         })
     })
 }
 
 impl Connected {
-    /// The cluster in a sentence.
-    pub(crate) fn name(&self) -> &str {
-        self.cluster.name()
-    }
-
     /// The remedy for an error that only a broker can explain.
     pub(crate) fn see_log(&self) -> String {
         format!("look at the broker's log at {}", self.name())
@@ -166,14 +165,14 @@ impl Connected {
 
     /// Our rights on the cluster, a bit for each operation. Without an authorizer all bits are set.
     pub(crate) async fn rights(&self) -> Result<i32, SurveyError> {
-        let cluster = describe_cluster(&self.any().await?, self.timeout).await;
+        let cluster = describe_cluster(&self.any().await?, self.time_limit).await;
         let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
         Ok(cluster.cluster_authorized_operations)
     }
 
     /// The ACLs; `None` if the cluster has no authorizer.
     pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, SurveyError> {
-        match describe_acls(&self.any().await?, self.timeout).await {
+        match describe_acls(&self.any().await?, self.time_limit).await {
             Ok(rules) => Ok(Some(rules)),
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
             // The destination's ACLs are also changed.
@@ -186,7 +185,7 @@ impl Connected {
 
     /// The client quotas; `None` if the cluster is older than Kafka 2.6 and does not show them.
     pub(crate) async fn quotas(&self) -> Result<Option<Quotas>, SurveyError> {
-        match describe_quotas(&self.any().await?, self.timeout).await {
+        match describe_quotas(&self.any().await?, self.time_limit).await {
             Ok(quotas) => Ok(Some(quotas)),
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Ok(None),
             Err(error) => Err(self.refused(&error, "DescribeConfigs")),
@@ -214,7 +213,7 @@ impl Pair<'_> {
 
     /// The topics of the source that the mirror selects.
     pub fn selected(&self) -> Vec<(&Arc<str>, &TopicMetadata)> {
-        self.selector().selected(&self.source.metadata)
+        self.selector().selected(&self.source.listing)
     }
 
     /// An obstacle to a deletion or a cut, with the command that removes it.

@@ -180,7 +180,7 @@ async fn fetch(
     for slice in slices {
         partitions.push(Wanted {
             partition: slice.partition.clone(),
-            topic_id: source.metadata.topic_id(&slice.partition.topic),
+            topic_id: source.listing.topic_id(&slice.partition.topic),
             fetch_offset: slice.offsets.start,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
@@ -197,7 +197,7 @@ async fn fetch(
 
     let cluster = source.cluster.clone();
     let lane = Lane::Compare;
-    let timeout = source.timeout;
+    let timeout = source.time_limit;
     let request =
         Fetcher::without_session().fetch(cluster, broker, lane, partitions, limits, timeout);
     let Ok((_, Ok(mut outcome))) = tokio::time::timeout_at(deadline, Box::pin(request)).await

@@ -2,23 +2,17 @@
 //! creation is only validated.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use truemirror_config as config;
-use truemirror_coordinator::{ReadModel, Upstream, read_elsewhere};
+use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::seen::Seen;
 use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use truemirror_host::boxed;
 use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
-use truemirror_kafka::cluster::{Cluster, Metadata};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, Remedy, SurveyError};
-
-/// Time limit for reading the state topic.
-const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reads the topic. Without its content the caller cannot see paused and stopped topics.
 #[boxed]
@@ -26,9 +20,7 @@ pub async fn read(
     state: &config::State,
     destination: &Connected,
 ) -> Result<ReadModel, SurveyError> {
-    let cluster = &destination.cluster;
-    let timeout = destination.timeout;
-    if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
+    if let Ok(model) = destination.states_or_empty(&state.topic).await {
         return Ok(model);
     }
 
@@ -46,45 +38,10 @@ pub async fn read(
 #[boxed]
 pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
     let upstream = Upstream::default();
-    if let Ok(states) = read(state, source).await
-        && states.is_loaded()
-    {
+    if let Seen::Is(states) = source.states(&state.topic).await {
         upstream.set(&state.topic, &states);
     }
     upstream
-}
-
-/// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it
-/// cannot be read in time.
-#[boxed]
-pub async fn content(
-    state: &config::State,
-    cluster: &Cluster,
-    metadata: &Metadata,
-    timeout: Duration,
-) -> Option<ReadModel> {
-    let name: Arc<str> = state.topic.as_str().into();
-    let Some(topic) = metadata.topics.get(&name) else {
-        return Some(ReadModel::default());
-    };
-
-    let (model, reading) = read_elsewhere(
-        cluster.clone(),
-        name,
-        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        timeout,
-        // The end of this function drops the reader.
-        CancellationToken::new(),
-    );
-
-    let mut news = model.watch();
-    let loaded = async { while !model.is_loaded() && news.changed().await.is_ok() {} };
-    tokio::select! {
-        () = loaded => {}
-        () = reading => {}
-        () = sleep(timeout.min(TIMEOUT)) => {}
-    }
-    model.is_loaded().then_some(model)
 }
 
 /// The errors of an existing topic with so many partitions, and its configs. Without the right to
@@ -112,7 +69,7 @@ pub(crate) async fn errors(
     let configs = async {
         let connection = destination.any().await.ok()?;
         let names = [Arc::clone(&name)];
-        let described = describe_configs(&connection, &names, destination.timeout).await;
+        let described = describe_configs(&connection, &names, destination.time_limit).await;
         described.ok()?.into_iter().next()?.1.ok()
     };
     let configs = configs.await.unwrap_or_default();
@@ -141,13 +98,13 @@ pub(crate) async fn creation(
         partitions: state.partitions,
         replication_factor: new_replicas(
             state.replication_factor,
-            destination.metadata.brokers.len(),
+            destination.listing.brokers.len(),
         ),
         configs: new_configs(),
     };
 
     let connection = destination.controller().await?;
-    let Err(error) = create_topic(&connection, &new, true, destination.timeout).await else {
+    let Err(error) = create_topic(&connection, &new, true, destination.time_limit).await else {
         return Ok(new);
     };
 

@@ -80,7 +80,7 @@ pub(super) async fn read(
     copied.retain(|name| !deleted.contains(&name.topic));
 
     let options = VerifyOptions {
-        request_timeout: pair.source.timeout,
+        request_timeout: pair.source.time_limit,
         patience: Duration::ZERO,
         ..VerifyOptions::default()
     };
@@ -146,8 +146,8 @@ pub(super) async fn read(
         replicas_of_new_topics(pair).await
     };
     let topics = parts.into_iter().map(|(topic, parts)| {
-        let source = pair.source.metadata.topics.get(&topic);
-        let copy = pair.destination.metadata.topics.get(&topic);
+        let source = pair.source.listing.topics.get(&topic);
+        let copy = pair.destination.listing.topics.get(&topic);
         let first = copy.and_then(|copy| copy.partitions.values().next());
         TopicStretches {
             behind_horizon: behind.get(&topic).copied().unwrap_or(0),
@@ -209,7 +209,7 @@ async fn behind_horizons(
 async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
     let (index, range) = topic.ranges.first()?;
     let cluster = &source.cluster;
-    let timeout = source.timeout;
+    let timeout = source.time_limit;
     let name = TopicPartition::of(&topic.topic, *index);
 
     let lag_ms = compaction_lag(cluster, &name.topic, timeout).await.ok()?;
@@ -231,7 +231,7 @@ async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
 fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     for name in topics {
-        let topic = connected.metadata.topics.get(name);
+        let topic = connected.listing.topics.get(name);
         let indexes = topic.into_iter().flat_map(|topic| topic.partitions.keys());
         partitions.extend(indexes.map(|index| TopicPartition::of(name, *index)));
     }
@@ -295,13 +295,14 @@ async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
 
     let destination = pair.destination;
     if let Some((broker, connection)) = destination.brokers.first()
-        && let Ok(configs) = describe_broker_configs(connection, *broker, destination.timeout).await
+        && let Ok(configs) =
+            describe_broker_configs(connection, *broker, destination.time_limit).await
         && let Some(entry) = configs.get("default.replication.factor")
         && let Some(Ok(factor)) = entry.value.as_deref().map(str::parse::<u32>)
     {
         return factor;
     }
-    number(destination.metadata.brokers.len()).clamp(1, 3)
+    number(destination.listing.brokers.len()).clamp(1, 3)
 }
 
 fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<SurveyError> {

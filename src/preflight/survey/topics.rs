@@ -141,7 +141,7 @@ pub(crate) async fn plan_topics(
     let other_prefix = pair.states.other_prefix(
         &pair.mirror.name.as_str().into(),
         &pair.mirror.topics.filter.prefix,
-        &pair.source.metadata,
+        &pair.source.listing,
     );
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
     let together =
@@ -153,10 +153,10 @@ pub(crate) async fn plan_topics(
     let there = pair
         .upstream
         .model()
-        .zip(pair.destination.metadata.cluster_id.as_ref());
+        .zip(pair.destination.listing.cluster_id.as_ref());
 
     for (name, partitions) in requested {
-        let here = pair.destination.metadata.topics.get(&name);
+        let here = pair.destination.listing.topics.get(&name);
         let known = pair.states.topic(&mirror, &name);
         let mut claims = TopicClaims {
             copy: Seen::found(here.map(|here| here.topic_id)),
@@ -242,7 +242,7 @@ async fn configs_of_both(
     pair: &Pair<'_>,
     names: &[Arc<str>],
 ) -> (Described<SourceTopic>, Described) {
-    let has_copy = |name: &&Arc<str>| pair.destination.metadata.topics.contains_key(*name);
+    let has_copy = |name: &&Arc<str>| pair.destination.listing.topics.contains_key(*name);
     let copied: Vec<Arc<str>> = names.iter().filter(has_copy).cloned().collect();
     let (source, destination) = tokio::join!(
         configs(pair.source, names),
@@ -250,7 +250,7 @@ async fn configs_of_both(
     );
 
     let source = source.into_iter().map(|(name, configs)| {
-        let topic_id = pair.source.metadata.topic_id(&name);
+        let topic_id = pair.source.listing.topic_id(&name);
         let restored = pair.upstream.restored(&name, topic_id);
         let topic = configs.map(|configs| SourceTopic::new(configs, &restored));
         (name, topic)
@@ -271,12 +271,9 @@ pub(crate) async fn pairing(pair: &Pair<'_>) -> Option<Pairing> {
         pair.states,
         pair.upstream,
     )?;
-    pairing.look_for_state_topic(&pair.source.metadata).await;
+    pairing.look_for_state_topic(&pair.source.listing).await;
 
-    let listings = pairing.list(
-        Some(&pair.source.metadata),
-        Some(&pair.destination.metadata),
-    );
+    let listings = pairing.list(Some(&pair.source.listing), Some(&pair.destination.listing));
     pairing.set_listings(listings.await);
     Some(pairing)
 }
@@ -293,7 +290,7 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
     for chunk in names.chunks(DESCRIBED_AT_ONCE) {
         let responses = async {
             let connection = connected.any().await?;
-            let responses = describe_configs(&connection, chunk, connected.timeout).await;
+            let responses = describe_configs(&connection, chunk, connected.time_limit).await;
             responses.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
         };
         match responses.await {
@@ -385,7 +382,7 @@ async fn create(
         Err(error) => return TopicPlan::Unknown(error),
     };
 
-    let original = pair.source.metadata.topics.get(name);
+    let original = pair.source.listing.topics.get(name);
     let replication = Replication {
         configured: pair.mirror.topics.replication_factor,
         original: original.map_or(0, replication_factor_of),
@@ -407,7 +404,7 @@ async fn create(
         configs: creation.configs.clone().into_iter().collect(),
     };
 
-    match creatable_topic(&connection, &new, connected.timeout).await {
+    match creatable_topic(&connection, &new, connected.time_limit).await {
         Ok(creatable) => TopicPlan::Create {
             source,
             creation,

@@ -6,15 +6,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
-use truemirror_coordinator::{Pairing, ReadModel, Upstream};
+use truemirror_coordinator::{Pairing, Upstream};
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
+use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
 use truemirror_readiness::{Depth, Inspector, Verdict};
-
-use super::state;
-use crate::mirrors::Endpoint;
 
 /// The verdicts on all mirrors of a file. A cluster that takes longer than `time_limit` counts as
 /// silent.
@@ -46,12 +45,9 @@ async fn of_mirror(
     let needs_source = mirror.pair.is_some() || !mirror.topics.filter.prefix.is_empty();
     let topic = config.state.topic.as_str();
     let read = async |cluster: &Cluster| {
-        let listing = timeout(time_limit, cluster.refresh(Topics::All))
-            .await
-            .ok()?
-            .ok()?;
-        let states = state::content(&config.state, cluster, &listing, 2 * time_limit).await;
-        Some((states, listing))
+        let listing = Listed::list(cluster, Topics::All, 2 * time_limit);
+        let listed = timeout(time_limit, listing).await.ok()?.ok()?;
+        Some((listed.states(topic).await, listed.listing))
     };
     let (there, here) = tokio::join!(
         async {
@@ -63,8 +59,10 @@ async fn of_mirror(
         read(&destination)
     );
 
-    let is_unread = matches!(here, Some((None, _)));
-    let states = here.and_then(|(states, _)| states).unwrap_or_default();
+    let is_unread = matches!(here, Some((Seen::Unknown(_), _)));
+    let states = here
+        .and_then(|(states, _)| states.into_value())
+        .unwrap_or_default();
     let upstream = Upstream::default();
     let pairing = Pairing::of(
         config,
@@ -77,7 +75,7 @@ async fn of_mirror(
         &upstream,
     );
     if let Some((states, listing)) = there {
-        if let Some(states) = states.filter(ReadModel::is_loaded) {
+        if let Seen::Is(states) = states {
             upstream.set(topic, &states);
         }
         if let Some(pairing) = &pairing {

@@ -4,7 +4,6 @@
 //! They are the records behind the end of the copy, and the records in front of it from the last
 //! offset on at which both logs are known to agree.
 
-mod logs;
 mod tail;
 mod unmatched;
 
@@ -27,13 +26,12 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, lacks_partition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_kafka::records::log::Log;
 
-use self::logs::lacks_partition;
-pub use self::logs::{Copies, Originals, SourceOffsets, read_copies, read_originals};
 pub use self::tail::{CountedTail, TailRead};
 use self::unmatched::Overlap;
 

@@ -1,10 +1,11 @@
 //! Sends the records of a rescue topic to their topic at the active cluster. Must not choose the
-//! rescue topics or that cluster, and not delete anything.
+//! rescue topics, nor delete anything. `clusters` finds that cluster.
 //!
 //! Each record arrives once, because a transaction has its records together with their entry in the
 //! journal. All replays into a topic have the same transactional id. A call takes this id before it
 //! reads the journal, so no earlier call can commit behind its back.
 
+pub mod clusters;
 mod error;
 mod journal;
 mod lost;

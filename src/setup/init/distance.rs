@@ -2,7 +2,7 @@
 //! containers are sized by it.
 
 use truemirror_config::{Config, Mirror};
-use truemirror_preflight::mirrors::Endpoint;
+use truemirror_inventory::Endpoint;
 use truemirror_preflight::survey::connect;
 use truemirror_preflight::survey::distance::measure;
 

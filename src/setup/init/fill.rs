@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
-use truemirror_preflight::mirrors::Endpoint;
+use truemirror_inventory::Endpoint;
 use truemirror_preflight::survey::cost::{Costs, estimate};
 use truemirror_preflight::survey::{Pair, connect, state};
 

@@ -14,6 +14,7 @@ use truemirror_config::Config;
 use truemirror_domain::address::Address;
 use truemirror_domain::side::Side;
 use truemirror_host::boxed;
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
 use truemirror_kafka::cluster::tools::{Grantee, Tools, quoted};
 
@@ -22,7 +23,6 @@ use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
 pub use self::table::{RIGHTS, Resource, Right, When};
 use super::Sites;
-use crate::mirrors::Endpoint;
 use crate::survey::{self, Connected};
 
 /// The clusters that have responded.

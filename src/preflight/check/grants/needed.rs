@@ -8,11 +8,11 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
+use truemirror_inventory::Endpoint;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 
 use super::rights::{Kind, Rights};
 use super::table::{RIGHTS, Resource, When};
-use crate::mirrors::Endpoint;
 
 /// The name of a rescue topic begins with at least so many characters of its topic's name.
 const KEPT_IN_RESCUE_NAME: usize = 200;

@@ -39,7 +39,7 @@ pub(super) async fn has_no_authorizer(connected: &Connected) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
     };
-    acls::has_no_authorizer(&connection, connected.timeout).await
+    acls::has_no_authorizer(&connection, connected.time_limit).await
 }
 
 /// The rights that the cluster shows to be missing.
@@ -74,13 +74,13 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
         .iter()
         .map(|name| connected.cluster.view().prefix().copy(name))
         .collect();
-    let rights = allowed(&connection, &names, connected.timeout).await;
+    let rights = allowed(&connection, &names, connected.time_limit).await;
     let mut rights = rights.unwrap_or_default();
 
     // A write fence hides Write, and no grant helps against it.
     if rights.values().any(|bits| lacks(*bits, WRITE)) {
         let like = rule(&"".into());
-        let fences = acls::describe_acls_like(&connection, &like, true, connected.timeout).await;
+        let fences = acls::describe_acls_like(&connection, &like, true, connected.time_limit).await;
         for fence in fences.unwrap_or_default() {
             if let Some(bits) = rights.get_mut(&fence.resource_name) {
                 *bits |= 1_i32 << WRITE.code;
@@ -102,7 +102,7 @@ async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mu
     }
 
     let names = examples(needed);
-    let describe = |connection| describe_groups(connection, &names, connected.timeout);
+    let describe = |connection| describe_groups(connection, &names, connected.time_limit);
     let responses = connected.on_each_broker(describe).await.into_iter();
 
     for group in responses.flat_map(|(_, groups)| groups.unwrap_or_default()) {

@@ -33,7 +33,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
         &source.cluster,
         is_selected,
         copied_groups.into_iter(),
-        source.timeout,
+        source.time_limit,
     )
     .await;
     let at_source = at_source.map_err(|error| format!("{}: {}", source.name(), chain(&error)))?;
@@ -46,7 +46,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
 
     let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
     let at_destination =
-        read_group_configs(&destination.cluster, &groups, destination.timeout).await;
+        read_group_configs(&destination.cluster, &groups, destination.time_limit).await;
     let at_destination =
         at_destination.map_err(|error| format!("{}: {}", destination.name(), chain(&error)))?;
 

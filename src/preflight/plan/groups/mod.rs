@@ -76,8 +76,8 @@ async fn inheriting_topics(
     let source_states = survey::state::read(&pair.config.state, pair.source).await;
     let source_states = source_states.unwrap_or_default();
     continued.retain(|topic| {
-        let source_id = pair.source.metadata.topic_id(topic);
-        let destination_id = pair.destination.metadata.topic_id(topic);
+        let source_id = pair.source.listing.topic_id(topic);
+        let destination_id = pair.destination.listing.topic_id(topic);
         source_states.has_copied_into(topic, source_id)
             || pair.states.has_copied_into(topic, destination_id)
     });

@@ -131,7 +131,7 @@ pub(super) async fn rows(
     let copies = existing_copies(pair, &groups, &destination_groups, &inherited, deleted);
     let destination = pair.destination;
     let (logs, silent_leaders) =
-        logs(&destination.cluster, copies.clone(), destination.timeout).await;
+        logs(&destination.cluster, copies.clone(), destination.time_limit).await;
     for (leader, error) in silent_leaders {
         let message = format!(
             "ends of logs at broker {leader} of {}: {}",
@@ -175,7 +175,7 @@ fn existing_copies(
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<TopicPartition> {
     let has_copy = |name: &&TopicPartition| {
-        let topic = pair.destination.metadata.topics.get(&name.topic);
+        let topic = pair.destination.listing.topics.get(&name.topic);
         !deleted.contains(&name.topic)
             && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
     };
@@ -206,7 +206,7 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
         &connected.cluster,
         &is_selected,
         &BTreeSet::new(),
-        connected.timeout,
+        connected.time_limit,
     )
     .await;
     let is_mirrored = |name: &TopicPartition| {
@@ -269,8 +269,8 @@ async fn at_destination(
     is_needed: impl Fn(&str) -> bool + Sync,
 ) -> Result<AtDestination, String> {
     let (listed, active) = tokio::try_join!(
-        read_all_groups(&connected.cluster, &is_needed, connected.timeout),
-        groups_with_members(&connected.cluster, connected.timeout)
+        read_all_groups(&connected.cluster, &is_needed, connected.time_limit),
+        groups_with_members(&connected.cluster, connected.time_limit)
     )
     .map_err(|error| format!("{}: {error}", connected.name()))?;
 

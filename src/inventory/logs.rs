@@ -37,7 +37,7 @@ impl SourceOffsets {
     }
 
     /// The offsets of the source behind a copy with this end.
-    pub(super) fn behind(self, copy_end: i64) -> Range<i64> {
+    pub fn behind(self, copy_end: i64) -> Range<i64> {
         // A copy is ahead of the last stable offset if the source has lost its tail.
         let start = copy_end.min(self.last_stable).max(self.log_start);
         start..self.high_watermark.max(start)
@@ -122,7 +122,7 @@ async fn read<const N: usize>(
 }
 
 /// True if the cluster surely lacks the partition. An error for its topic leaves that open.
-pub(super) fn lacks_partition(metadata: &Metadata, partition: &TopicPartition) -> bool {
+pub fn lacks_partition(metadata: &Metadata, partition: &TopicPartition) -> bool {
     metadata.topics.get(&partition.topic).is_none_or(|topic| {
         topic.error.is_none() && !topic.partitions.contains_key(&partition.partition)
     })

@@ -17,14 +17,14 @@ use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_domain::topics::rescue::rescued_topic;
-use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
-use truemirror_preflight::mirrors::Endpoint;
-use truemirror_preflight::survey;
-use truemirror_rescue::replay::{Place, Route, Site};
+use truemirror_inventory::{Endpoint, Listed};
+use truemirror_kafka::cluster::{Cluster, Topics};
+
+use super::place::{Place, Route, Site};
 
 /// Why the facts of a cluster are unknown. Each text has its remedy.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ClustersError {
+pub enum ClustersError {
     #[error("{cluster} does not answer, and a replay needs both clusters: {cause}")]
     Silent { cluster: Arc<str>, cause: String },
     #[error(
@@ -37,7 +37,7 @@ pub(crate) enum ClustersError {
 
 /// Why a topic cannot get its rescued records now.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unwritable {
+pub enum Unwritable {
     #[error("both clusters have taken the topic over. To end the conflict, run: truemirror status")]
     Conflict,
     #[error("no command says which cluster is active for the topic. Run: truemirror status")]
@@ -53,70 +53,57 @@ pub(super) enum Unwritable {
     RescueRuns,
 }
 
-/// The facts of one cluster.
-struct Facts {
-    site: Site,
-    listing: Arc<Metadata>,
-    states: ReadModel,
+/// A cluster with its state topic. A replay writes to the source too, so its connections translate
+/// no topic prefix.
+async fn read_cluster(
+    config: &Config,
+    endpoint: Endpoint<'_>,
+    name: &str,
+) -> Result<(Listed, ReadModel), ClustersError> {
+    let silent = |error: &(dyn std::error::Error + 'static)| ClustersError::Silent {
+        cluster: name.into(),
+        cause: chain(error).to_string(),
+    };
+    let endpoint = Endpoint {
+        prefix: None,
+        ..endpoint
+    };
+    let cluster = Cluster::new(endpoint.options()).map_err(|error| silent(&error))?;
+    let listed = Listed::list(&cluster, Topics::All, endpoint.connection.request_timeout).await;
+    let listed = listed.map_err(|error| silent(&error))?;
+
+    let states = listed.states_or_empty(&config.state.topic).await;
+    let states = states.map_err(|_| ClustersError::StatesUnread {
+        cluster: name.into(),
+        topic: config.state.topic.clone(),
+    })?;
+    Ok((listed, states))
 }
 
-impl Facts {
-    /// A replay writes to the source too, so its connections translate no topic prefix.
-    async fn read(
-        config: &Config,
-        endpoint: Endpoint<'_>,
-        name: &str,
-    ) -> Result<Self, ClustersError> {
-        let name: Arc<str> = name.into();
-        let silent = |error: &(dyn std::error::Error + 'static)| ClustersError::Silent {
-            cluster: Arc::clone(&name),
-            cause: chain(error).to_string(),
-        };
-        let endpoint = Endpoint {
-            prefix: None,
-            ..endpoint
-        };
-        let cluster = Cluster::new(endpoint.options()).map_err(|error| silent(&error))?;
-        let listing = cluster.refresh(Topics::All).await;
-        let listing = listing.map_err(|error| silent(&error))?;
-
-        let timeout = endpoint.connection.request_timeout;
-        let states = survey::state::content(&config.state, &cluster, &listing, timeout).await;
-        let states = states.ok_or_else(|| ClustersError::StatesUnread {
-            cluster: Arc::clone(&name),
-            topic: config.state.topic.clone(),
-        })?;
-
-        Ok(Self {
-            site: Site { name, cluster },
-            listing,
-            states,
-        })
-    }
-
-    /// The records that the mirrors into this cluster have of a topic, by mirror.
-    fn records(&self, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
-        let mirrors = self.states.mirrors().into_keys();
-        mirrors
-            .filter_map(|mirror| Some((Arc::clone(&mirror), self.states.topic(&mirror, topic)?)))
-            .collect()
-    }
+/// The records that the mirrors into a cluster have of a topic, by mirror.
+fn records_of(states: &ReadModel, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+    let mirrors = states.mirrors().into_keys();
+    mirrors
+        .filter_map(|mirror| Some((Arc::clone(&mirror), states.topic(&mirror, topic)?)))
+        .collect()
 }
 
 /// A rescue topic of a mirror.
 #[derive(Clone)]
-pub(super) struct RescueTopic {
+pub struct RescueTopic {
     /// The topic whose records it has, by its name in the mirror.
-    pub(super) topic: Arc<str>,
-    pub(super) side: Side,
-    pub(super) place: Place,
+    pub topic: Arc<str>,
+    pub side: Side,
+    pub place: Place,
 }
 
 /// Both clusters of a mirror.
-pub(super) struct Clusters<'c> {
-    pub(super) mirror: &'c Mirror,
+pub struct Clusters<'c> {
+    pub mirror: &'c Mirror,
     mirror_name: Arc<str>,
-    facts: BySide<Facts>,
+    sites: BySide<Site>,
+    listed: BySide<Listed>,
+    states: BySide<ReadModel>,
     /// The plan of a mirror that has a pair.
     plan: Option<Plan>,
 }
@@ -124,20 +111,20 @@ pub(super) struct Clusters<'c> {
 impl<'c> Clusters<'c> {
     /// `None` for a mirror without a pair and without a rescue topic. Its source may be gone for
     /// good, and must not keep the other mirrors from their replay.
-    pub(super) async fn read(
-        config: &Config,
-        mirror: &'c Mirror,
-    ) -> Result<Option<Self>, ClustersError> {
+    pub async fn read(config: &Config, mirror: &'c Mirror) -> Result<Option<Self>, ClustersError> {
         let names = config.cluster_names(mirror);
-        let destination = Facts::read(config, Endpoint::destination(config), &names.destination);
-        let destination = destination.await?;
-        if mirror.pair.is_none() && rescue_topics_at(mirror, &destination).is_empty() {
+        let (destination, destination_states) =
+            read_cluster(config, Endpoint::destination(config), &names.destination).await?;
+        if mirror.pair.is_none()
+            && rescue_topics_at(mirror, &destination, &destination_states).is_empty()
+        {
             return Ok(None);
         }
 
-        let source = Facts::read(config, Endpoint::source(config, mirror), &names.source).await?;
+        let (source, source_states) =
+            read_cluster(config, Endpoint::source(config, mirror), &names.source).await?;
         let mirror_name: Arc<str> = mirror.name.as_str().into();
-        let recorded = destination.states.mirror(&mirror_name);
+        let recorded = destination_states.mirror(&mirror_name);
         let recorded_id = recorded.as_ref().map(|record| &*record.source_cluster_id);
         if let Some(text) = another_source(
             source.listing.cluster_id.as_deref().unwrap_or_default(),
@@ -147,50 +134,61 @@ impl<'c> Clusters<'c> {
             return Err(ClustersError::AnotherSource(text));
         }
 
-        let facts = BySide {
+        let listed = BySide {
             source,
             destination,
+        };
+        let states = BySide {
+            source: source_states,
+            destination: destination_states,
         };
         Ok(Some(Self {
             mirror,
             mirror_name,
-            plan: plan_of_pair(config, mirror, &facts).await,
-            facts,
+            sites: BySide::from_fn(|side| Site {
+                name: names[side].as_str().into(),
+                cluster: listed[side].cluster.clone(),
+            }),
+            plan: plan_of_pair(config, mirror, &listed, &states).await,
+            listed,
+            states,
         }))
     }
 
-    pub(super) fn sites(&self) -> BySide<&Site> {
-        self.facts.as_ref().map(|facts| &facts.site)
+    pub fn sites(&self) -> BySide<&Site> {
+        self.sites.as_ref()
     }
 
     /// The rescue topics of the mirror and of its pair. Those of one topic have the order of time.
-    pub(super) fn rescue_topics(&self) -> Vec<RescueTopic> {
+    pub fn rescue_topics(&self) -> Vec<RescueTopic> {
         let mut found = Vec::new();
-        for (side, facts) in self.facts.iter() {
+        for (side, listed) in self.listed.iter() {
             if side == Side::Destination || self.mirror.pair.is_some() {
-                let at_side = rescue_topics_at(self.mirror, facts).into_iter();
-                found.extend(at_side.map(|(place, topic)| RescueTopic { topic, side, place }));
+                for (name, topic) in rescue_topics_at(self.mirror, listed, &self.states[side]) {
+                    let place = self.sites[side].listed(&listed.listing, &name);
+                    found.extend(place.map(|place| RescueTopic { topic, side, place }));
+                }
             }
         }
         found.sort_by(|one, other| one.place.topic.cmp(&other.place.topic));
         found
     }
 
-    pub(super) fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {
-        let states = &self.facts[rescue.side].states;
+    pub fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {
+        let states = &self.states[rescue.side];
         states.mirrors().keys().any(|mirror| {
             let key = NoteKind::Acknowledged.of(mirror, &rescue.place.topic);
             states.note(&key).is_some()
         })
     }
 
-    pub(super) fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {
+    pub fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {
         let is_saving = |record: &TopicValue| {
             record.rescue_is_open
                 && record.recreating.is_some()
                 && record.rescue_topic.as_ref() == Some(&rescue.place.topic)
         };
-        let records = self.facts[rescue.side].records(&rescue.topic);
+        let records = records_of(&self.states[rescue.side], &rescue.topic);
         if records.values().any(is_saving) {
             return Err(Unwritable::RescueRuns);
         }
@@ -201,21 +199,20 @@ impl<'c> Clusters<'c> {
             Direction::Conflict => return Err(Unwritable::Conflict),
             Direction::Open => return Err(Unwritable::NoActiveCluster),
         };
-        let active = &self.facts[side];
-        let cluster = Arc::clone(&active.site.name);
+        let cluster = Arc::clone(&self.sites[side].name);
         let Some(target) = self.place(side, &rescue.topic) else {
             return Err(Unwritable::Missing { cluster });
         };
 
         // A replayed record would take an offset of a copy, or meet its held configs.
-        let mut records = active.records(&target.topic).into_iter();
+        let mut records = records_of(&self.states[side], &target.topic).into_iter();
         if let Some((mirror, _)) = records.find(|(_, record)| record.is_unfinished()) {
             return Err(Unwritable::Copy { cluster, mirror });
         }
 
         Ok(Route {
             target,
-            standby: self.facts[side.other()].site.clone(),
+            standby: self.sites[side.other()].clone(),
             standby_topic: self.name_at(side.other(), &rescue.topic).into(),
             rescue_topics: self.rescue_topics_of(&rescue.topic),
         })
@@ -224,23 +221,23 @@ impl<'c> Clusters<'c> {
     /// Also those at the source of a mirror without a pair, which a way back by hand has left.
     fn rescue_topics_of(&self, topic: &str) -> Vec<Place> {
         let mut found = Vec::new();
-        for (_, facts) in self.facts.iter() {
-            let names = || facts.listing.topics.keys();
+        for (side, listed) in self.listed.iter() {
+            let names = || listed.listing.topics.keys();
             let own = names().filter(|name| rescued_topic(name, names()) == Some(topic));
-            found.extend(own.filter_map(|name| facts.site.listed(&facts.listing, name)));
+            found.extend(own.filter_map(|name| self.sites[side].listed(&listed.listing, name)));
         }
         found.sort_by(|one, other| one.topic.cmp(&other.topic));
         found
     }
 
     /// By partition, the last stop of a copy into the cluster that has never had the records.
-    pub(super) fn stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
+    pub fn stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
         let side = rescue.side.other();
         let Some(copy) = self.place(side, &rescue.topic) else {
             return BTreeMap::new();
         };
 
-        let states = &self.facts[side].states;
+        let states = &self.states[side];
         let old_source_id = rescue.place.site.cluster.cluster_id().unwrap_or_default();
         let mut stops = BTreeMap::new();
         for mirror in states.mirrors().keys() {
@@ -267,8 +264,7 @@ impl<'c> Clusters<'c> {
 
     /// A topic of the mirror at one of its clusters.
     fn place(&self, side: Side, topic: &str) -> Option<Place> {
-        let facts = &self.facts[side];
-        facts.site.listed(&facts.listing, self.name_at(side, topic))
+        self.sites[side].listed(&self.listed[side].listing, self.name_at(side, topic))
     }
 
     fn name_at<'t>(&self, side: Side, topic: &'t str) -> &'t str {
@@ -284,15 +280,16 @@ impl<'c> Clusters<'c> {
             return planned.map_or(Direction::Open, |planned| planned.direction);
         }
 
-        let BySide {
-            source,
-            destination,
-        } = &self.facts;
-        let destination_id = destination.site.cluster.cluster_id().unwrap_or_default();
+        let destination_id = self
+            .listed
+            .destination
+            .cluster
+            .cluster_id()
+            .unwrap_or_default();
         let earlier = Earlier {
             mirror: &self.mirror_name,
-            here: &destination.states,
-            there: Some((&source.states, &destination_id)),
+            here: &self.states.destination,
+            there: Some((&self.states.source, &destination_id)),
         };
         let ids = BySide::from_fn(|side| {
             let place = self.place(side, topic);
@@ -300,7 +297,7 @@ impl<'c> Clusters<'c> {
         });
         let first_partition = earlier.shared(topic, ids.source, ids.destination, 1).pop();
 
-        let record = destination.states.topic(&self.mirror_name, topic);
+        let record = self.states.destination.topic(&self.mirror_name, topic);
         direction_without_pair(
             record.map(|record| record.desired),
             first_partition.and_then(|common| common.fact),
@@ -309,41 +306,50 @@ impl<'c> Clusters<'c> {
 }
 
 /// The rescue topics at a cluster whose topics belong to this mirror, each with its topic.
-fn rescue_topics_at(mirror: &Mirror, facts: &Facts) -> Vec<(Place, Arc<str>)> {
+fn rescue_topics_at(
+    mirror: &Mirror,
+    listed: &Listed,
+    states: &ReadModel,
+) -> BTreeMap<Arc<str>, Arc<str>> {
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
     let mirror_name: Arc<str> = mirror.name.as_str().into();
-    let names = || facts.listing.topics.keys();
+    let names = || listed.listing.topics.keys();
 
-    let mut found = Vec::new();
+    let mut found = BTreeMap::new();
     for name in names() {
         let Some(topic) = rescued_topic(name, names()).map(Arc::<str>::from) else {
             continue;
         };
 
         // Two mirrors of a destination can select a name. The one with a record has the topic.
-        let holders = facts.records(&topic);
+        let holders = records_of(states, &topic);
         let is_pair = |holder: &Arc<str>| mirror.pair.as_deref() == Some(&**holder);
         let belongs_to_mirror = holders.contains_key(&mirror_name)
             || holders.keys().any(is_pair)
             || (holders.is_empty() && selector.selects_name(&topic));
-        if belongs_to_mirror && let Some(place) = facts.site.listed(&facts.listing, name) {
-            found.push((place, topic));
+        if belongs_to_mirror {
+            found.insert(Arc::clone(name), topic);
         }
     }
     found
 }
 
-async fn plan_of_pair(config: &Config, mirror: &Mirror, facts: &BySide<Facts>) -> Option<Plan> {
+async fn plan_of_pair(
+    config: &Config,
+    mirror: &Mirror,
+    listed: &BySide<Listed>,
+    states: &BySide<ReadModel>,
+) -> Option<Plan> {
     let BySide {
         source,
         destination,
-    } = facts;
+    } = listed;
     let upstream = Upstream::default();
-    let clusters = facts.as_ref().map(|facts| &facts.site.cluster);
-    let pairing = Pairing::of(config, mirror, clusters, &destination.states, &upstream)?;
+    let clusters = listed.as_ref().map(|listed| &listed.cluster);
+    let pairing = Pairing::of(config, mirror, clusters, &states.destination, &upstream)?;
 
-    if source.states.is_loaded() {
-        upstream.set(&config.state.topic, &source.states);
+    if states.source.is_loaded() {
+        upstream.set(&config.state.topic, &states.source);
     }
     pairing.look_for_state_topic(&source.listing).await;
     let listings = pairing

@@ -1,0 +1,49 @@
+//! Reads the ACLs and the SCRAM users of a cluster. Must not compare them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::seen::Unread;
+use truemirror_kafka::admin::AdminError;
+use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::quotas::describe_scram_users;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_wire::error_code::ErrorCode;
+
+/// Who may do what at a cluster.
+pub struct Access {
+    /// `None` without an authorizer.
+    pub acls: Option<BTreeSet<AclRule>>,
+    /// The SCRAM users with their mechanisms, if the cluster shows them.
+    pub users: Option<BTreeMap<Arc<str>, Vec<&'static str>>>,
+}
+
+pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
+    if cluster.tools().has_iam() {
+        return Err(Unread::Blocked("IAM policies grant its rights".to_owned()));
+    }
+
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| Unread::Unreachable(chain(&error).to_string()))?;
+    let request_timeout = cluster.options().request_timeout;
+
+    let acls = match describe_acls(&connection, request_timeout).await {
+        Ok(acls) => Some(acls),
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => None,
+        Err(error) if error.code().is_some() => {
+            return Err(Unread::Blocked(chain(&error).to_string()));
+        }
+        Err(error) => return Err(Unread::Unreachable(chain(&error).to_string())),
+    };
+
+    let users = match describe_scram_users(&connection, request_timeout).await {
+        Ok(users) => Some(users),
+        // Brokers with KRaft have neither this request nor SCRAM users before Kafka 3.5.
+        Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Some(BTreeMap::new()),
+        Err(_) => None,
+    };
+    Ok(Access { acls, users })
+}

@@ -1,0 +1,15 @@
+//! Reads what a cluster and its state topic have, for the daemon and for every command. Each fact
+//! is known, absent, or unknown with its cause. Must not judge a fact, nor change a cluster.
+//!
+//! An inventory is no permission: code that fences, truncates or deletes reads its facts again
+//! right before it acts. Nor is it one moment, so callers choose the order of their reads.
+
+mod access;
+mod cluster;
+mod endpoint;
+pub mod logs;
+mod states;
+
+pub use self::access::Access;
+pub use self::cluster::{ClusterInventory, Listed, TopicEnds};
+pub use self::endpoint::Endpoint;

@@ -1,0 +1,84 @@
+//! The part of a report that concerns a failover of some topics. Must not ask a cluster.
+
+use std::collections::BTreeSet;
+
+use truemirror_domain::reasons::Code;
+
+use crate::verdict::{ClusterState, Finding, Report};
+
+/// The contact to the cluster that a failover leaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SourceContact {
+    Answers,
+    /// A broker lives, but a login, TLS or a quota is in the way.
+    Hindered,
+    Silent,
+    #[default]
+    Unknown,
+}
+
+impl SourceContact {
+    const fn of(source: &ClusterState) -> Self {
+        match source.answers {
+            Some(true) => Self::Answers,
+            Some(false) if source.is_hindered => Self::Hindered,
+            Some(false) => Self::Silent,
+            None => Self::Unknown,
+        }
+    }
+}
+
+/// The part of the verdict that concerns a stop.
+#[derive(Debug, Default)]
+pub struct StopVerdict {
+    /// The findings about records and topics that the stop leaves behind. The stop has its own
+    /// words for a dead source.
+    pub losses: Vec<Finding>,
+    /// The selected topics whose clients may use the source, with or without a copy.
+    pub topics: BTreeSet<String>,
+    /// The topics that have partitions without a copy.
+    pub incomplete: BTreeSet<String>,
+    /// The topics whose copy is missing their first records.
+    pub starting_late: BTreeSet<String>,
+    /// Why the source can have records in other topics, too.
+    pub doubt: Option<String>,
+    pub contact: SourceContact,
+    /// The destination is active for all topics of a pair, and the source answers.
+    pub is_settled: bool,
+}
+
+impl StopVerdict {
+    pub fn of(report: Report, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Self {
+        let own = report.mirrors.iter().find(|own| own.mirror == mirror);
+        let mut topics: BTreeSet<_> = own.iter().flat_map(|own| own.topics.clone()).collect();
+        let contact = own
+            .map(|own| SourceContact::of(&own.source))
+            .unwrap_or_default();
+        let stands_by = own.is_some_and(|own| own.pair.is_some() && own.stands_by());
+        let other_site = own
+            .filter(|own| own.pair.is_some() && own.topics.is_empty())
+            .filter(|own| own.source.answers == Some(false))
+            .map(|own| format!("{} does not answer, and may have clients", own.source.name));
+
+        let mut findings = report.into_findings(mirror, &is_selected);
+        let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());
+        let doubt = doubts().find_map(|doubt| doubt.text.lines().next().map(str::to_owned));
+        topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
+        topics.retain(|topic| is_selected(topic));
+
+        findings.retain(Finding::is_warning_of_failover);
+        let topics_with = |code| {
+            let losses = findings.iter().filter(|loss| loss.is(code));
+            losses.flat_map(|loss| loss.topics.clone()).collect()
+        };
+        Self {
+            incomplete: topics_with(Code::NotCopied),
+            starting_late: topics_with(Code::StandbyStartsLate),
+            is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
+            contact,
+            losses: findings,
+            topics,
+            doubt: doubt.or(other_site),
+        }
+    }
+}
