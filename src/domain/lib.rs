@@ -11,6 +11,7 @@ pub mod failover;
 pub mod fill;
 pub mod gate;
 pub mod groups;
+pub mod job_steps;
 pub mod memory;
 pub mod names;
 pub mod partition;

@@ -1,9 +1,10 @@
-//! The ACLs that `run` would create and remove. Must not choose them: `domain::access::acls` does.
+//! The ACLs that `run` would create and remove. Must not choose them: `domain::job_steps` does.
 
 use std::collections::BTreeSet;
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::write_fence::is_denial;
 
@@ -62,25 +63,23 @@ fn changes(
     rules: &BySide<BTreeSet<AclRule>>,
 ) -> AclChanges {
     let mirror = pair.mirror.name.as_str().into();
-    let owned = pair.states.copied_acls(&mirror);
-
-    // An ACL that the source has got from the destination does not go back.
     let source_states = pair.upstream.model();
-    let from_destination = source_states
-        .map(|states| states.acls_from(&pair.destination.cluster))
-        .unwrap_or_default();
-    let is_selected =
-        |rule: &AclRule| pair.mirror.acls.filter.matches(rule) && !from_destination.contains(rule);
-    let mut changes = match pairing.and_then(Pairing::acls) {
-        Some(paired) => paired.changes(&rules.source, &rules.destination, &owned, is_selected),
-        None => AclChanges::between(&rules.source, &rules.destination, &owned, is_selected),
+    let returning = source_states.map(|states| states.acls_from(&pair.destination.cluster));
+    let claims = pair.states.acl_claims(&mirror);
+
+    let facts = AclFacts {
+        acls: rules,
+        recorded: pair.states.copied_acls(&mirror),
+        returning: returning.unwrap_or_default(),
+        claims: &claims,
+        paired: pairing.and_then(Pairing::acls),
     };
+    let mut changes = acl_step(facts, |rule| pair.mirror.acls.filter.matches(rule));
 
     // Write fences are not copied, and an ACL that another mirror claims is not removed.
     if changes.create.iter().any(is_denial) {
         changes.create = &changes.create - &pair.states.fence_rules(source_states);
     }
-    let claims = pair.states.acl_claims(&mirror);
     changes.remove.retain(|rule| !claims.has(rule));
     changes
 }

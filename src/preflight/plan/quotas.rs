@@ -1,7 +1,8 @@
-//! The client quotas that `run` would set. Must not choose them: `domain::access::quotas` does.
+//! The client quotas that `run` would set. Must not choose them: `domain::job_steps` does.
 
-use truemirror_domain::access::quotas::{QuotaChange, quota_changes};
-use truemirror_domain::claims::with_highest_quotas;
+use truemirror_domain::access::quotas::QuotaChange;
+use truemirror_domain::job_steps::quota_step;
+use truemirror_domain::side::BySide;
 
 use super::rows::{Action, Row};
 use crate::survey::Pair;
@@ -17,8 +18,11 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let client_id = &pair.config.destination.connection.client_id;
             let claims_of_others = pair.states.quota_claims(&pair.mirror.name.as_str().into());
-            let source = with_highest_quotas(source, &claims_of_others);
-            let changes = quota_changes(&source, &destination, client_id);
+            let quotas = BySide {
+                source,
+                destination,
+            };
+            let changes = quota_step(quotas, &claims_of_others, client_id);
             changes.iter().map(|change| row(pair, change)).collect()
         }
         (Ok(None), _) => note(

@@ -1,5 +1,5 @@
 //! Copies ACLs: the source's ACLs that the configuration selects are created at the destination,
-//! and removed there when the source removes them. Must not decide which: `domain::access::acls`
+//! and removed there when the source removes them. Must not decide which: `domain::job_steps`
 //! does. Must not touch an ACL without a record.
 //!
 //! A round compares the ACLs of both clusters with those that the state topic lists as the
@@ -21,11 +21,12 @@ use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
+use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
-use truemirror_domain::topics::read_only::is_probe;
 use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use truemirror_kafka::admin::permissions::{ALTER, lacks};
@@ -141,14 +142,18 @@ impl AclCopy {
         let acls = self.describe(&source, &destination).await?;
 
         let mirror = Arc::clone(&self.context.mirror);
-        let mut owned = self.context.states.copied_acls_here(mirror).await?;
-        // The ACLs that test for a super user are not copies: `sync::access::super_user` removes
-        // them.
-        owned.retain(|rule| !is_probe(rule));
+        let recorded = self.context.states.copied_acls_here(mirror).await?;
         let returning = self.returning_acls().await?;
 
         let claims = self.context.states.model().acl_claims(&self.context.mirror);
-        let mut changes = self.decide(&acls, &owned, &returning, &claims)?;
+        let facts = AclFacts {
+            acls: &acls,
+            recorded,
+            returning,
+            claims: &claims,
+            paired: self.rules_of_pair()?,
+        };
+        let mut changes = acl_step(facts, |rule| self.filter.matches(rule));
 
         let owned_without_creation = changes.own.difference(&changes.create).cloned().collect();
         self.own(owned_without_creation).await?;
@@ -195,36 +200,19 @@ impl AclCopy {
         })
     }
 
-    /// Compares the clusters, by the rules of a pair if the mirror takes turns with one.
-    fn decide(
-        &self,
-        acls: &BySide<BTreeSet<AclRule>>,
-        owned: &BTreeSet<AclRule>,
-        returning: &BTreeSet<AclRule>,
-        claims: &AclClaims,
-    ) -> Result<AclChanges, AclError> {
-        let BySide {
-            source,
-            destination,
-        } = acls;
-        let is_selected = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
+    /// `None` unless the mirror takes turns with a pair.
+    fn rules_of_pair(&self) -> Result<Option<PairedAcls>, AclError> {
+        let Some(pairing) = self.context.states.pairing(&self.context.mirror) else {
+            return Ok(None);
+        };
 
-        if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
-            if let Some(paired) = pairing.acls() {
-                return Ok(paired.changes(source, destination, owned, is_selected));
-            }
+        match pairing.acls() {
             // A process that has just started does not know yet which cluster decides.
-            if pairing.link() == Link::Unreadable && self.begun.elapsed() < LOAD_TIMEOUT {
-                return Err(AclError::unreached("the state topic of the source"));
+            None if pairing.link() == Link::Unreadable && self.begun.elapsed() < LOAD_TIMEOUT => {
+                Err(AclError::unreached("the state topic of the source"))
             }
+            paired => Ok(paired),
         }
-
-        let mut changes = AclChanges::between(source, destination, owned, is_selected);
-        let existing = source
-            .intersection(destination)
-            .filter(|rule| is_selected(rule));
-        claims.join(existing, owned, &mut changes);
-        Ok(changes)
     }
 
     /// Postpones the removals that the previous round did not find due.

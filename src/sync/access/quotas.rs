@@ -1,5 +1,5 @@
 //! Copies client quotas from the source to the destination. Must not decide which:
-//! `domain::access::quotas` does.
+//! `domain::job_steps` does.
 //!
 //! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored.
 //! After a failover the destination keeps its own quotas.
@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_coordinator::Unavailable;
-use truemirror_domain::access::quotas::quota_changes;
-use truemirror_domain::claims::{QuotaNotes, quota_notes, with_highest_quotas};
+use truemirror_domain::claims::{QuotaNotes, quota_notes};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::job_steps::quota_step;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::admin::AdminError;
@@ -143,8 +144,11 @@ impl QuotaCopy {
             .await
             .map_err(RoundError::unreached)?;
 
-        let desired = with_highest_quotas(at_source, &others);
-        let changes = quota_changes(&desired, &at_destination, &self.client_id);
+        let quotas = BySide {
+            source: at_source,
+            destination: at_destination,
+        };
+        let changes = quota_step(quotas, &others, &self.client_id);
         if changes.is_empty() {
             return Ok(Outcome::Copied);
         }

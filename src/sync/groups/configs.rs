@@ -1,5 +1,5 @@
 //! Copies the configs of groups from the source to the destination, while at least one topic is
-//! mirrored. Must not decide which keys change: `domain::groups` does.
+//! mirrored. Must not decide which keys change: `domain::job_steps` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 use truemirror_config::NameFilter;
 use truemirror_domain::claims::GroupConfigClaims;
-use truemirror_domain::groups::config_changes;
-use truemirror_domain::side::Side;
+use truemirror_domain::job_steps::group_config_step;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
@@ -145,13 +145,14 @@ impl GroupConfigCopy {
                     .give_up_keys(&mut records, &group, &keys, &recorded)
                     .await?;
             }
-            let (changes, contested): (Vec<_>, Vec<_>) =
-                config_changes(&values, &current, &recorded)
-                    .into_iter()
-                    .partition(|change| claims.allows(&group, change, &current));
-            self.log_conflict(&group, &contested);
+            let configs = BySide {
+                source: &values,
+                destination: &current,
+            };
+            let step = group_config_step(&group, configs, &recorded, &claims);
+            self.log_conflict(&group, &step.contested);
 
-            let is_applied = self.alter(&group, &changes).await?;
+            let is_applied = self.alter(&group, &step.changes).await?;
             if is_applied && !recorded.is_subset(&keys) {
                 record_keys(&mut records, &group, keys).await?;
             }

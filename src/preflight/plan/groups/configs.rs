@@ -1,9 +1,10 @@
-//! The configs of groups that `run` would change. Must not choose them: `domain::groups` does.
+//! The configs of groups that `run` would change. Must not choose them: `domain::job_steps` does.
 
 use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::groups::config_changes;
+use truemirror_domain::job_steps::group_config_step;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::copied_configs;
 use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::consumer_groups::configs::{find_group_configs, read_group_configs};
@@ -70,9 +71,12 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
             }
             (Ok(values), Some(Ok(present))) => {
                 let copied_before = copied.get(&group).cloned().unwrap_or_default();
-                let changes = config_changes(&values, present, &copied_before).into_iter();
-                let changes = changes.filter(|change| claims.allows(&group, change, present));
-                rows.extend(changes.map(|(key, value)| {
+                let configs = BySide {
+                    source: &values,
+                    destination: present,
+                };
+                let step = group_config_step(&group, configs, &copied_before, &claims);
+                rows.extend(step.changes.into_iter().map(|(key, value)| {
                     let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
                     row.config_change(present.get(&key), value.as_deref())
                 }));

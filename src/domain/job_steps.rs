@@ -1,0 +1,79 @@
+//! The changes that one round of a job makes at the destination. The job applies them, and `plan`
+//! prints them. Must not read a cluster, nor remember an earlier round.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::access::acls::{AclChanges, AclRule};
+use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
+use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
+use crate::failback::paired_acls::PairedAcls;
+use crate::groups::config_changes;
+use crate::side::BySide;
+use crate::topics::desired::{ConfigChange, Values};
+use crate::topics::read_only::is_probe;
+
+pub struct AclFacts<'f> {
+    pub acls: &'f BySide<BTreeSet<AclRule>>,
+    /// The ACLs that the state topic lists as the mirror's.
+    pub recorded: BTreeSet<AclRule>,
+    /// The ACLs that the source has copied from the destination. They do not go back.
+    pub returning: BTreeSet<AclRule>,
+    pub claims: &'f AclClaims,
+    /// Set if the mirror takes turns with its pair.
+    pub paired: Option<PairedAcls>,
+}
+
+/// The result still has write fences and ACLs that other mirrors claim, because the job must read
+/// their records again right before it acts.
+pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -> AclChanges {
+    let BySide {
+        source,
+        destination,
+    } = facts.acls;
+    let is_selected = |rule: &AclRule| is_configured(rule) && !facts.returning.contains(rule);
+
+    // The ACLs that test for a superuser are no copies, and their own job removes them.
+    let mut owned = facts.recorded;
+    owned.retain(|rule| !is_probe(rule));
+    if let Some(paired) = &facts.paired {
+        return paired.changes(source, destination, &owned, is_selected);
+    }
+
+    let mut changes = AclChanges::between(source, destination, &owned, is_selected);
+    let existing = source
+        .intersection(destination)
+        .filter(|rule| is_selected(rule));
+    facts.claims.join(existing, &owned, &mut changes);
+    changes
+}
+
+/// `claims` are those of the other mirrors, and `client_id` is that of truemirror itself.
+pub fn quota_step(
+    quotas: BySide<Quotas>,
+    claims: &[QuotaNotes],
+    client_id: &str,
+) -> Vec<QuotaChange> {
+    let desired = with_highest_quotas(quotas.source, claims);
+    quota_changes(&desired, &quotas.destination, client_id)
+}
+
+#[derive(Debug)]
+pub struct GroupConfigStep {
+    pub changes: Vec<ConfigChange>,
+    /// The changes that are left out, because another mirror would undo them.
+    pub contested: Vec<ConfigChange>,
+}
+
+/// `copied` has the keys that the mirror has set for this group.
+pub fn group_config_step(
+    group: &str,
+    configs: BySide<&Values>,
+    copied: &BTreeSet<Arc<str>>,
+    claims: &GroupConfigClaims,
+) -> GroupConfigStep {
+    let (changes, contested) = config_changes(configs.source, configs.destination, copied)
+        .into_iter()
+        .partition(|change| claims.allows(group, change, configs.destination));
+    GroupConfigStep { changes, contested }
+}
