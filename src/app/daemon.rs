@@ -34,6 +34,7 @@ use crate::probes::Probes;
 use crate::role_log::log_roles;
 use crate::service::mirror_service;
 use crate::state_watch::StateWatch;
+use crate::verdict_watch::watch_verdicts;
 use crate::view::View;
 
 /// The running parts of a process, without signals, the reload of the file and the HTTP endpoint.
@@ -252,7 +253,7 @@ impl<'a> Startup<'a> {
             takeover_broker: takeover.map(|table| BrokerId(table.broker_id)),
         };
 
-        let verdicts = view.clone().watch_verdicts(self.metrics.clone());
+        let verdicts = watch_verdicts(view.clone(), self.metrics.clone());
         for endless in [
             state_watch.run().boxed(),
             probes.run().boxed(),

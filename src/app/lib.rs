@@ -15,6 +15,7 @@ mod service;
 mod signals;
 mod state_watch;
 mod systemd;
+mod verdict_watch;
 mod verdicts;
 mod view;
 

@@ -1,37 +1,29 @@
-//! The verdicts on readiness in a running process: on request, and regularly for the log and the
-//! metrics. Must not judge: `readiness` does.
+//! The verdicts on readiness in a running process, with what only its owners and jobs know. Must not
+//! judge: `readiness` does.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use prometheus::core::Number;
-use tracing::warn;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::failover::observation::Observations;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::status::JobName;
-use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::membership::Identity;
-use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::topic_ends;
-use truemirror_metrics::Metrics;
-use truemirror_readiness::{Depth, Finding, Report, Severity, Verdict};
-use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_readiness::{Depth, Measured, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use crate::view::{MirrorView, View};
 
-/// The pause between two regular inspections. With a session timeout of 10 s, the log names a dead
-/// process of the other site within a minute.
-const INTERVAL: Duration = Duration::from_secs(30);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit of an urgent request, if the source has already been silent for this long. Also
 /// the time that this process has before it asks the others.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    Request,
+    RegularLook,
+}
 
 fn silent_clusters(verdicts: &[Verdict]) -> usize {
     verdicts
@@ -70,7 +62,7 @@ impl View {
         let mut inspections = Vec::new();
         for mirror in mirrors.iter() {
             if self.is_requested(&mirror.configured.name, &request.mirror_names) {
-                inspections.push(self.inspect(mirror, &request));
+                inspections.push(self.inspect(mirror, &request, Occasion::Request));
             }
         }
 
@@ -108,10 +100,11 @@ impl View {
 
     /// The verdicts of this process. If a cluster is silent here, those of a process that reaches
     /// both clusters.
-    async fn inspect(
+    pub(crate) async fn inspect(
         &self,
         mirror: &MirrorView,
         request: &DescribeReadinessRequest,
+        occasion: Occasion,
     ) -> Vec<Verdict> {
         let depth = Depth::of(request);
         let since_last_answer = mirror.source_contact.view().since_last_answer;
@@ -129,7 +122,7 @@ impl View {
 
         // `Err` is no failure: it ends the join without waiting for the other processes.
         let here = async {
-            let verdicts = self.inspect_here(mirror, depth, limit).await;
+            let verdicts = self.inspect_here(mirror, depth, limit, occasion).await;
             if others.is_empty() || silent_clusters(&verdicts) == 0 {
                 Err(verdicts)
             } else {
@@ -145,13 +138,8 @@ impl View {
             Ok((verdicts, None)) | Err(verdicts) => verdicts,
         };
 
-        if let Some(own) = verdicts.first_mut() {
-            if let Some(age) = mirror.jobs.commit_age() {
-                own.commit_age_seconds = Some(age.as_secs_f64());
-            }
-            if depth >= Depth::Findings {
-                own.findings.extend(failed_jobs(mirror));
-            }
+        if let Some((own, age)) = verdicts.first_mut().zip(mirror.jobs.commit_age()) {
+            own.commit_age_seconds = Some(age.as_secs_f64());
         }
         verdicts
     }
@@ -161,13 +149,20 @@ impl View {
         mirror: &MirrorView,
         depth: Depth,
         limit: Duration,
+        occasion: Occasion,
     ) -> Vec<Verdict> {
         let observations = if depth == Depth::Lag {
             mirror.owners.observe().await
         } else {
             Observations::new()
         };
-        mirror.inspector.inspect(depth, limit, &observations).await
+        let runs_jobs = self.states.coordinates(&mirror.configured.name);
+        let measured = Measured {
+            observations,
+            jobs: runs_jobs.then(|| mirror.jobs.recent_reads(mirror.inspector.grace_period())),
+            is_regular_look: occasion == Occasion::RegularLook,
+        };
+        mirror.inspector.inspect(depth, limit, &measured).await
     }
 
     /// The report of the first of `others` that reaches both clusters of the mirror.
@@ -201,171 +196,8 @@ impl View {
             .await
             .filter(reaches_clusters)
     }
-
-    /// Logs new findings of the mirrors that this process coordinates, and shows findings and
-    /// losses in the metrics. Runs until it is dropped.
-    pub(crate) async fn watch_verdicts(self, metrics: Metrics) {
-        let mut logged = BTreeSet::new();
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-
-            let mirrors = self.mirrors();
-            let mut verdicts = Vec::new();
-            for mirror in mirrors.iter() {
-                let name = &mirror.configured.name;
-                if self.states.coordinates(name) && self.states.model().is_loaded() {
-                    let removal = remove_old_notes(&mirror.lister.context);
-                    tokio::time::timeout(LONGEST_TIMEOUT, removal).await.ok();
-
-                    let request = Depth::Lag.request(Some(name), LONGEST_TIMEOUT);
-                    verdicts.extend(self.report(request).await.mirrors);
-                }
-            }
-
-            count_findings(&verdicts, &metrics);
-            show_losses(&verdicts, &metrics);
-            logged = log_new_findings(&verdicts, &logged);
-        }
-    }
-}
-
-fn failed_jobs(mirror: &MirrorView) -> Vec<Finding> {
-    const REMEDY: &str = "follow the reason; truemirror retries";
-
-    let mut findings = Vec::new();
-    for job in mirror.jobs.view() {
-        if let Some(error) = job.last_error {
-            let (subject, done) = job.job.words();
-            let text = format!("{subject} are not {done}: {error}");
-            findings.push(Finding {
-                is_retried_by_switch: job.job == JobName::Groups,
-                ..Finding::new(Severity::Task, Code::SyncFailed, text, REMEDY)
-            });
-        }
-    }
-    findings
-}
-
-fn count_findings(verdicts: &[Verdict], metrics: &Metrics) {
-    metrics.findings.reset();
-    for verdict in verdicts {
-        for finding in &verdict.findings {
-            let labels: [&str; 5] = [
-                &verdict.mirror,
-                &verdict.source.name,
-                &verdict.destination.name,
-                finding.severity.name(),
-                &finding.code,
-            ];
-            metrics.findings.with_label_values(&labels).inc();
-        }
-    }
-}
-
-fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
-    let gauges = [
-        &metrics.loss_min_records,
-        &metrics.loss_max_records,
-        &metrics.loss_max_seconds,
-    ];
-    for gauge in gauges {
-        gauge.reset();
-    }
-
-    for verdict in verdicts.iter().filter(|verdict| verdict.leads()) {
-        let Some(loss) = &verdict.loss else { continue };
-        let labels: [&str; 3] = [
-            &verdict.mirror,
-            &verdict.source.name,
-            &verdict.destination.name,
-        ];
-        let bounds = [
-            Some(loss.least_records.into_f64()),
-            loss.most_records.map(Number::into_f64),
-            loss.most_seconds,
-        ];
-
-        // An unknown upper bound lies above every threshold of an alert.
-        for (gauge, bound) in gauges.into_iter().zip(bounds) {
-            let value = bound.unwrap_or(f64::INFINITY);
-            gauge.with_label_values(&labels).set(value);
-        }
-    }
-}
-
-/// Logs the findings whose texts are not in `logged`. Returns the texts of all that are in the log
-/// and still hold.
-fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
-    let mut current = BTreeSet::new();
-    for verdict in verdicts {
-        let mirror = &verdict.mirror;
-        for finding in &verdict.findings {
-            // Such a finding only repeats that the source is unreachable, which the log has already.
-            let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
-            if awaits_source || !finding.rules().is_logged {
-                continue;
-            }
-
-            let Finding { code, text, .. } = finding;
-            let is_first_of_its_text = current.insert(text.clone());
-            if is_first_of_its_text && !logged.contains(text) {
-                warn!(mirror, code, "{}", finding.in_one_line());
-            }
-        }
-    }
-    current
 }
 
 fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
     Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
-}
-
-/// Removes the notes that are of no more use: the first ends of a source that its copy has reached,
-/// and the acknowledgements of deleted rescue topics.
-async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
-    let MirrorContext {
-        mirror,
-        states,
-        destination,
-        ..
-    } = context;
-
-    let mut first_ends = states.model().first_ends(mirror);
-    let mut acknowledged = states.model().noted_topics(NoteKind::Acknowledged, mirror);
-    let is_held = |name: &Arc<str>| {
-        states
-            .model()
-            .topic(mirror, name)
-            .is_some_and(|record| record.is_held())
-    };
-    first_ends.retain(|name, _| is_held(name));
-
-    let names: Vec<_> = first_ends.keys().chain(&acknowledged).cloned().collect();
-    if names.is_empty() {
-        return None;
-    }
-    let metadata = destination
-        .refresh(Topics::Named(names.clone()))
-        .await
-        .ok()?;
-    let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
-
-    // The topic may have been stopped during the requests. Then the records of clients would count
-    // as copies.
-    first_ends.retain(|name, first_ends| {
-        let Some(ends) = ends.get(name) else {
-            return false;
-        };
-        let is_reached = |(partition, first_end)| ends.get(partition) >= Some(first_end);
-        is_held(name) && first_ends.iter().all(is_reached)
-    });
-    acknowledged.retain(|name| metadata.id_of(name).is_none());
-
-    for (kind, topics) in [
-        (NoteKind::FirstEnds, first_ends.into_keys().collect()),
-        (NoteKind::Acknowledged, Vec::from_iter(acknowledged)),
-    ] {
-        states.remove_notes(mirror, topics, kind).await.ok()?;
-    }
-    Some(())
 }

@@ -13,6 +13,7 @@ use truemirror_domain::shard::{
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::commands::Commands;
+use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
 };
@@ -358,6 +359,12 @@ decisions! {
     #[doc(hidden)]
     fn note_selection(draft, mirror: &Arc<str>, selection: SelectionNote) -> () {
         draft.note_selection(mirror, selection);
+    }
+
+    /// Replaces the noted differences of a mirror.
+    #[doc(hidden)]
+    fn note_differences(draft, mirror: &Arc<str>, differences: NotedDifferences) -> () {
+        draft.note_differences(mirror, differences);
     }
 
     /// See `Draft::note_beginning`.

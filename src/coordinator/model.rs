@@ -15,6 +15,7 @@ use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::compaction::Compaction;
+use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
@@ -257,6 +258,15 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
         self.note_values(NoteKind::LateStart, mirror, Note::late_start)
+    }
+
+    /// The value of [`Note::Differences`].
+    #[doc(hidden)]
+    pub fn differences(&self, mirror: &Arc<str>) -> NotedDifferences {
+        match self.note(&NoteKind::Differences.of_mirror(mirror)) {
+            Some(Note::Differences(noted)) => noted,
+            _ => NotedDifferences::new(),
+        }
     }
 
     /// The quotas that a mirror claims.

@@ -5,6 +5,7 @@ pub mod address;
 pub mod append;
 pub mod assign;
 pub mod claims;
+pub mod comparison;
 pub mod error_chain;
 pub mod failback;
 pub mod failover;

@@ -12,6 +12,8 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::topics::standing::TopicObstacle;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_wire::reason_text;
 
@@ -204,10 +206,9 @@ impl TopicFacts<'_> {
             let value = self.partitions.get(&self.key(*index));
             let state = value.map(PartitionValue::shown_state).unwrap_or_default();
             // The processes notice the deletion of a copy only after two listings.
-            let is_missing = self
-                .listings
-                .destination
-                .is_some_and(|listing| listing.id_of(self.name).is_none());
+            let is_missing = self.listings.destination.is_some_and(|listing| {
+                lacks_partition(listing, &TopicPartition::of(self.name, *index))
+            });
             let is_copied =
                 self.record.is_some() && state == PartitionState::Mirroring && !is_missing;
             (!is_copied).then(|| Problem {

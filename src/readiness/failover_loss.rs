@@ -22,6 +22,8 @@ const READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the logs of some topics start and end at both clusters.
 pub(crate) struct BothLogs {
+    /// The topics whose leaders were asked.
+    pub(crate) topics: BTreeSet<Arc<str>>,
     pub(crate) copies: Copies,
     pub(crate) originals: Originals,
 }
@@ -52,6 +54,7 @@ impl MirrorView<'_> {
 
         let time_limit = self.source.time_limit;
         let read = async || BothLogs {
+            topics: topics.iter().cloned().collect(),
             copies: read_copies(&self.destination.cluster, &at_destination, time_limit).await,
             originals: read_originals(&self.source.cluster, &at_source, time_limit).await,
         };
@@ -110,7 +113,7 @@ impl MirrorView<'_> {
             has_process: self
                 .processes()
                 .is_some_and(|processes| !processes.is_empty()),
-            observations: self.observations,
+            observations: &self.measured.observations,
             effort: Effort::Estimate,
             response_timeout: time_limit,
             reading_timeout: READING_TIMEOUT.min(time_limit),
@@ -129,7 +132,7 @@ impl MirrorView<'_> {
     }
 
     fn age_of(&self, partition: &TopicPartition) -> Option<Duration> {
-        self.observations.get(partition)?.age
+        self.measured.observations.get(partition)?.age
     }
 
     /// True if a missing replica may hold the source's high watermark back. The owner measures the

@@ -2,13 +2,16 @@
 //! its remedy. `switch`, `stop`, `check`, `status`, the page and a metric show it. Must not change
 //! anything.
 //!
-//! The verdict follows from both clusters and their state topics alone. So each process of either
-//! site, and a command without any process, gives the same verdict.
+//! The verdict compares both clusters. The state topics explain differences, and say how long the
+//! others have lasted. So each process of either site, and a command without any process, gives the
+//! same verdict.
 
 mod causes;
 mod commits_ahead;
+mod comparison;
 mod conflict;
 mod deletions;
+mod differences;
 mod durability;
 mod failover_loss;
 mod failures;
@@ -43,6 +46,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Handle, Pairing, ReadModel, TopicSelector, Upstream};
+use truemirror_domain::comparison::JobReads;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
@@ -104,6 +108,17 @@ impl Depth {
             ..DescribeReadinessRequest::default()
         }
     }
+}
+
+/// The facts about a mirror that only its running process has.
+#[derive(Debug, Default)]
+pub struct Measured {
+    /// Without them, a loss has no time.
+    pub observations: Observations,
+    /// `None` unless the process coordinates the mirror.
+    pub jobs: Option<JobReads>,
+    /// The coordinator searches for new differences, so it reads all groups that may have one.
+    pub is_regular_look: bool,
 }
 
 /// Inspects one mirror and its pair.
@@ -171,14 +186,21 @@ impl Inspector {
         }
     }
 
+    /// The time in which the jobs remove any difference: two rounds, and the wait of an offset.
+    pub fn grace_period(&self) -> Duration {
+        let groups = &self.mirror.groups;
+        let round = groups.interval.max(self.mirror.metadata_refresh_interval);
+        round.saturating_mul(2).saturating_add(groups.max_wait)
+    }
+
     /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at
-    /// most `time_limit`. Without the `observations` of the owners, a loss has no time.
+    /// most `time_limit`.
     #[truemirror_host::boxed]
     pub async fn inspect(
         &self,
         depth: Depth,
         time_limit: Duration,
-        observations: &Observations,
+        measured: &Measured,
     ) -> Vec<Verdict> {
         let facts = self.read_clusters(depth, time_limit).await;
         let mut unread = Vec::new();
@@ -223,7 +245,7 @@ impl Inspector {
             pair_states: reversed.as_ref().map(Pairing::states),
             pairing,
             plan,
-            observations,
+            measured,
             source: &facts.source,
             destination: &facts.destination,
             active_at_source: &topics_at(Direction::Source),
@@ -240,7 +262,7 @@ impl Inspector {
                 pair_states: Some(local.states),
                 pairing: Some(reversed),
                 plan: plans.as_ref().map(|plans| &plans.pair),
-                observations: &Observations::new(),
+                measured: &Measured::default(),
                 source: local.destination,
                 destination: local.source,
                 active_at_source: local.active_at_destination,

@@ -1,7 +1,7 @@
 //! Puts the verdict on one mirror together, with the findings about its clusters, its pair and its
 //! first copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
@@ -42,6 +42,7 @@ impl MirrorView<'_> {
             processes: self.processes(),
             fences_source: self.fences_source(),
             last_command: self.last_command(),
+            read_age_seconds: self.read_ages(),
             topic_prefix: self.inspector.mirror.topics.filter.prefix.text().to_owned(),
             ..Verdict::default()
         };
@@ -101,6 +102,13 @@ impl MirrorView<'_> {
             active_topics: active.len() + self.conflicts.len(),
             deleted_rescue_topics: deleted_rescue_topics.map(ToString::to_string).collect(),
         }
+    }
+
+    /// Rounded up, so that no age is understated.
+    fn read_ages(&self) -> BTreeMap<String, u64> {
+        let ages = self.measured.jobs.iter().flat_map(|jobs| &jobs.ages);
+        ages.map(|(job, age)| (job.name().to_owned(), age.as_secs().saturating_add(1)))
+            .collect()
     }
 
     fn fences_source(&self) -> Option<bool> {
@@ -280,9 +288,15 @@ impl MirrorView<'_> {
         findings.extend(topic_findings);
         verdict.topics = moving.iter().map(ToString::to_string).collect();
 
+        // The groups come before the logs, so that each offset lies within its log.
+        let noted = self.states.differences(self.mirror);
+        let groups = self.read_suspect_groups(&noted).await;
+
+        let noted_topics: BTreeSet<_> = noted.keys().flat_map(|subject| &subject.topic).collect();
         let first_ends = self.states.first_ends(self.mirror);
         let needs_ends = |name: &&Arc<str>| {
             depth == Depth::Lag
+                || noted_topics.contains(name)
                 || first_ends.contains_key(*name)
                 || self.may_have_been_writable(name)
         };
@@ -295,6 +309,13 @@ impl MirrorView<'_> {
 
         findings.extend(self.foreign_write_findings(&progress.ends).await);
         findings.extend(self.first_copy_finding(&progress, first_ends));
+
+        let comparison =
+            self.compare_clusters(unexplained_topics(&moving, findings), &logs, &groups);
+        findings.extend(self.difference_findings(&comparison, &noted));
+        findings.extend(self.uncompared_groups(&comparison, &groups));
+        verdict.comparison = Some(comparison);
+
         findings.extend(self.rights_findings(&moving).await);
         findings.extend(self.task_findings().await);
         findings.extend(self.late_start_finding(&moving).await);
@@ -321,6 +342,12 @@ impl MirrorView<'_> {
             verdict.copied = Some(progress.copied());
         }
         verdict.partitions = self.count_partitions(&verdict.topics);
+
+        // The owners measure the age of a copy only up to the source's high watermark.
+        if self.source.listing.is_unknown() && findings.iter().any(|one| one.is(Code::Unreplicated))
+        {
+            return Some(Loss::unknown(Unknown::SourceSilent));
+        }
         let loss = self.loss(&moving, &logs).await;
         Some(
             [left_out, missing_beginning, Some(loss)]
@@ -356,6 +383,17 @@ impl MirrorView<'_> {
         let remedy = format!("wait, and watch the copy: {}", self.describe_command());
         Some(Finding::new(Wait, Code::FirstCopy, text, remedy).about(topics))
     }
+}
+
+/// The `moving` topics without a finding that blocks their switch. Such a finding, like a pause or
+/// a first copy, explains all differences of its topics.
+fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTreeSet<Arc<str>> {
+    let mut topics = moving.clone();
+    let blocking = findings.iter().filter(|finding| finding.blocks_switch());
+    for explained in blocking.flat_map(|finding| &finding.topics) {
+        topics.remove(explained.as_str());
+    }
+    topics
 }
 
 fn accept_new_cluster(name: &str) -> String {

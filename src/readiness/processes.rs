@@ -147,10 +147,7 @@ impl MirrorView<'_> {
 
         let network = MirrorNetwork {
             mirror: self.mirror,
-            cluster_names: BySide {
-                source: self.source.name(),
-                destination: self.destination.name(),
-            },
+            cluster_names: self.names(),
             source_answers: self.source.listing.is_known(),
         };
         network.broken_paths(&members, &offers)

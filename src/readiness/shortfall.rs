@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::stop::StopResult;
 
@@ -49,10 +48,7 @@ impl MirrorView<'_> {
         let records = if loss.why_unknown() == Some(Unknown::SourceSilent) {
             loss.amount()
         } else {
-            loss.in_words(BySide {
-                source: self.source.name(),
-                destination: self.destination.name(),
-            })
+            loss.in_words(self.names())
         };
         let left = match (loss == Loss::NONE, counts.fold(0, i32::saturating_add)) {
             (_, 0) => records,

@@ -1,7 +1,10 @@
 //! The verdict on a mirror, as plain values. Their JSON is the output of `status --json` and of
 //! `/api/v1/readiness`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+use truemirror_domain::comparison::Comparison;
 use truemirror_domain::failover::loss::{Loss, UNNAMED_CLUSTERS, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
@@ -10,7 +13,7 @@ use truemirror_kafka::cluster::tools::Grantee;
 
 use crate::PartitionCounts;
 
-/// What a finding means for a switch. The worst comes first.
+/// The effect of a finding on a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -271,7 +274,14 @@ pub struct Verdict {
     /// The value of `mirror.topics.prefix`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub topic_prefix: String,
+    /// By job: the age of its last read of both clusters. Only the process that coordinates the
+    /// mirror knows it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub read_age_seconds: BTreeMap<String, u64>,
     pub findings: Vec<Finding>,
+    /// All differences of this moment, also those that pass. They do not leave the process.
+    #[serde(skip)]
+    pub comparison: Option<Comparison>,
 }
 
 impl Verdict {

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use truemirror_coordinator::Earlier;
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::TopicId;
 use truemirror_inventory::ClusterInventory;
 
-use crate::Inspector;
 use crate::words::in_command;
+use crate::{Inspector, Measured};
 
 /// One mirror of either site during an inspection. "Source" and "destination" are those of this
 /// mirror, so the view of the pair has them the other way round.
@@ -30,7 +29,7 @@ pub(crate) struct MirrorView<'v> {
     /// The plan of a mirror that has a pair.
     pub(crate) plan: Option<&'v Plan>,
     /// Empty for the mirror at the other site, whose processes are not asked.
-    pub(crate) observations: &'v Observations,
+    pub(crate) measured: &'v Measured,
     pub(crate) source: &'v ClusterInventory,
     pub(crate) destination: &'v ClusterInventory,
     /// The topics that clients use at the source.
@@ -64,6 +63,10 @@ impl MirrorView<'_> {
             Side::Source => self.source,
             Side::Destination => self.destination,
         }
+    }
+
+    pub(crate) fn names(&self) -> BySide<&str> {
+        BySide::from_fn(|side| self.cluster(side).name())
     }
 
     /// The ids of a topic in the listings; zero where a cluster does not list it.

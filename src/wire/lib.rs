@@ -8,6 +8,7 @@ mod commands_record;
 pub mod consumer_protocol;
 mod crc;
 mod decompress;
+pub mod differences_record;
 pub mod empties;
 pub mod encode;
 pub mod epochs_record;

@@ -1,8 +1,9 @@
 //! A note as bytes and back. Must not interpret a note.
 //!
 //! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. A stop
-//! (`stop_record`) and a selection (`selection_record`) have values of their own. The other notes
-//! have the value of type 10, a number for each of some partitions.
+//! (`stop_record`), a selection (`selection_record`) and the differences (`differences_record`) have
+//! values of their own. The other notes have the value of type 10, a number for each of some
+//! partitions.
 //!
 //! | note | numbers |
 //! |---|---|
@@ -39,6 +40,7 @@ use truemirror_domain::state_topic::values::{
 
 use crate::api::list_offsets::{EARLIEST, LATEST};
 use crate::bounded::EncodeError;
+use crate::differences_record::DifferencesFields;
 use crate::group_record::INHERITED;
 use crate::selection_record::SelectionFields;
 use crate::state_record::{self, StateRecordError, decode_fields, encode_fields};
@@ -57,7 +59,7 @@ const ONLY_PLACE: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
 
-const KINDS: [NoteKind; 22] = [
+const KINDS: [NoteKind; 23] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -80,6 +82,7 @@ const KINDS: [NoteKind; 22] = [
     NoteKind::LimitRaised,
     NoteKind::Replicas,
     NoteKind::OtherStateTopic,
+    NoteKind::Differences,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -106,6 +109,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::LimitRaised => 75,
         NoteKind::Replicas => 76,
         NoteKind::OtherStateTopic => 77,
+        NoteKind::Differences => 78,
     }
 }
 
@@ -131,6 +135,7 @@ pub(crate) fn encode(
             let SelectionNote { include, exclude } = selection.clone();
             Some(encode_fields(&SelectionFields { include, exclude })?)
         }
+        Some(Note::Differences(noted)) => Some(encode_fields(&DifferencesFields::of(noted))?),
         _ => numbers_bytes,
     };
     Ok((with_type(&key_bytes, type_id_of(key.kind)), value_bytes))
@@ -145,7 +150,7 @@ pub(crate) fn decode(
     let kind = kind.ok_or(StateRecordError::UnknownType(type_id))?;
 
     let (own_value, numbers_value) = match kind {
-        NoteKind::Stop | NoteKind::Selection => (value, None),
+        NoteKind::Stop | NoteKind::Selection | NoteKind::Differences => (value, None),
         _ => (None, value),
     };
 
@@ -162,6 +167,10 @@ pub(crate) fn decode(
         (Some(value), _) if kind == NoteKind::Selection => {
             let SelectionFields { include, exclude } = decode_fields(type_id, value)?;
             Some(Note::Selection(SelectionNote { include, exclude }))
+        }
+        (Some(value), _) if kind == NoteKind::Differences => {
+            let fields: DifferencesFields = decode_fields(type_id, value)?;
+            Some(Note::Differences(fields.into_note()))
         }
         (Some(value), _) => {
             let fields: StopFields = decode_fields(type_id, value)?;
@@ -191,7 +200,7 @@ fn with_type(key: &Bytes, type_id: i16) -> Bytes {
 /// `None` for a note with a value of its own.
 fn pack(note: &Note) -> Option<Numbers> {
     Some(match note {
-        Note::Stop(_) | Note::Selection(_) => return None,
+        Note::Stop(_) | Note::Selection(_) | Note::Differences(_) => return None,
         Note::Ended
         | Note::Returned
         | Note::FenceRemoved
@@ -239,7 +248,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
     let mut take = |place| numbers.remove(&place).unwrap_or(0).to_be_bytes();
 
     Some(match kind {
-        NoteKind::Stop | NoteKind::Selection => return None,
+        NoteKind::Stop | NoteKind::Selection | NoteKind::Differences => return None,
         NoteKind::Ended => Note::Ended,
         NoteKind::Returned => Note::Returned,
         NoteKind::FenceRemoved => Note::FenceRemoved,
@@ -465,7 +474,11 @@ mod tests {
             include: vec!["orders.*".into()],
             exclude: vec!["orders-test".into()],
         });
-        for (note, type_id) in numbered.chain(stops).chain([(selection, 71)]) {
+        let differences = Note::Differences(crate::differences_record::example());
+        for (note, type_id) in numbered
+            .chain(stops)
+            .chain([(selection, 71), (differences, 78)])
+        {
             let key = note.kind().of(&"m".into(), &"t".into());
             for note in [None, Some(note)] {
                 let record = ShardRecord::Note(key.clone(), note);

@@ -49,6 +49,14 @@ async fn request_verdict(listener: ServerArgs, mirror: String) -> Option<Verdict
 
 pub(super) fn in_words(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
+    if verdict
+        .findings
+        .iter()
+        .any(|one| one.rules().offsets_differ)
+    {
+        return format!("differ on {standby} for some groups");
+    }
+
     match verdict.commit_age_seconds {
         Some(seconds) if seconds > 0.0 => {
             format!("are up to {seconds:.1} s old at {standby}; a failover repeats this work")

@@ -98,6 +98,13 @@ codes! {
     RetentionRaised = "retention-raised",
     LessDurable = "less-durable",
     NewTopics = "new-topics",
+    NoLeader = "no-leader",
+    Unreplicated = "unreplicated",
+    LogDiffers = "log-differs",
+    GroupOnStandby = "group-on-standby",
+    OffsetsDiffer = "offsets-differ",
+    SettingsDiffer = "settings-differ",
+    NotConfigured = "not-configured",
 }
 
 impl Code {

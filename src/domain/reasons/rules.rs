@@ -16,6 +16,8 @@ pub struct Rules {
     pub needs_process: bool,
     /// The consumer offsets of the finding's topics are not copied.
     pub halts_copy: bool,
+    /// The age of the consumer offsets leaves out the groups of this finding.
+    pub offsets_differ: bool,
     /// A switch waits for the end of the finding, so it prints no warning.
     pub is_awaited_by_switch: bool,
     /// The regular inspection logs the finding, because no other part of the process does.
@@ -64,7 +66,7 @@ pub enum OnPage {
     BlockedFill,
 }
 
-/// What a finding means for the stated loss of a failover.
+/// The effect of a finding on the stated loss of a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossEffect {
     None,
@@ -84,6 +86,7 @@ impl Rules {
         concerns_both_mirrors: false,
         needs_process: false,
         halts_copy: false,
+        offsets_differ: false,
         is_awaited_by_switch: false,
         is_logged: false,
         is_of_repair: false,
@@ -200,7 +203,7 @@ impl Code {
                 loss: LossEffect::LeavesTopicsOut,
                 ..usual
             },
-            Self::TopicAbsent | Self::NewTopics => Rules {
+            Self::TopicAbsent | Self::NewTopics | Self::NotConfigured => Rules {
                 in_check: InCheck::NoRow,
                 ..usual
             },
@@ -242,6 +245,30 @@ impl Code {
                 ..usual
             },
 
+            // Findings of the comparison of both clusters.
+            Self::NoLeader => Rules {
+                is_awaited_by_switch: true,
+                ..usual
+            },
+            Self::Unreplicated => Rules {
+                loss: LossEffect::Unknown,
+                ..usual
+            },
+            Self::GroupOnStandby => Rules {
+                is_awaited_by_switch: true,
+                offsets_differ: true,
+                ..usual
+            },
+            Self::OffsetsDiffer => Rules {
+                in_failover: InFailover::Warns,
+                offsets_differ: true,
+                ..usual
+            },
+            Self::LogDiffers | Self::SettingsDiffer | Self::SyncFailed => Rules {
+                in_failover: InFailover::Warns,
+                ..usual
+            },
+
             Self::RecordsMissing
             | Self::OldFormat
             | Self::RecordsDiffer
@@ -266,7 +293,6 @@ impl Code {
             | Self::NotChecked
             | Self::RescueTopic
             | Self::FenceRemoved
-            | Self::SyncFailed
             | Self::RecordsExpired
             | Self::RetentionRaised
             | Self::LessDurable => usual,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Draft, Shard};
 use crate::state_topic::beginning::Beginning;
+use crate::state_topic::differences::NotedDifferences;
 use crate::state_topic::late_start::Start;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::selection::SelectionNote;
@@ -85,9 +86,22 @@ impl Draft<'_> {
 
     #[doc(hidden)]
     pub fn note_selection(&mut self, mirror: &Arc<str>, selection: SelectionNote) {
+        self.set_note_of_mirror(mirror, Note::Selection(selection));
+    }
+
+    #[doc(hidden)]
+    pub fn note_differences(&mut self, mirror: &Arc<str>, differences: NotedDifferences) {
+        if differences.is_empty() {
+            self.remove_note(NoteKind::Differences.of_mirror(mirror));
+        } else {
+            self.set_note_of_mirror(mirror, Note::Differences(differences));
+        }
+    }
+
+    fn set_note_of_mirror(&mut self, mirror: &Arc<str>, note: Note) {
         // Nothing would remove the notes of a mirror that has no record.
         if self.mirror(mirror).is_some_and(|record| !record.deleting) {
-            self.set_note(mirror, &Arc::default(), Note::Selection(selection));
+            self.set_note(mirror, &Arc::default(), note);
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::beginning::OldEnds;
 use super::compaction::Compaction;
+use super::differences::NotedDifferences;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
 use super::log_offsets::LogOffsets;
@@ -72,6 +73,8 @@ pub enum Note {
     Replicas(i16),
     /// The id of the state topic on the other cluster of a pair. The key has no topic.
     OtherStateTopic(ShortId),
+    /// The differences between both clusters that do not pass. The key has no topic.
+    Differences(NotedDifferences),
 }
 
 impl Note {
@@ -99,6 +102,7 @@ impl Note {
             Self::LimitRaised(_) => NoteKind::LimitRaised,
             Self::Replicas(_) => NoteKind::Replicas,
             Self::OtherStateTopic(_) => NoteKind::OtherStateTopic,
+            Self::Differences(_) => NoteKind::Differences,
         }
     }
 
@@ -207,6 +211,7 @@ pub enum NoteKind {
     LimitRaised,
     Replicas,
     OtherStateTopic,
+    Differences,
 }
 
 impl NoteKind {

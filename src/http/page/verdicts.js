@@ -91,8 +91,8 @@ function flowOf(verdict, partitions) {
   return byState.MIRRORING ? { tone: "good", word: "copying" } : { tone: "unsure", word: "no topics" };
 }
 
-/** A verdict has only the failed jobs of one process, and the page has those of all. @param {Verdict} verdict @param {Finding} finding */
-const hasOwnEntry = ({ pair }, { code }) => code === "sync-failed" || (!pair && CODES.ownEntries.includes(code));
+/** The page lists the failed jobs of its own site itself. @param {Verdict} verdict @param {Finding} finding */
+const hasOwnEntry = ({ pair, is_local: isLocal }, { code }) => (isLocal && code === "sync-failed") || (!pair && CODES.ownEntries.includes(code));
 
 /** True if a finding of a pair replaces an own entry. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
 function isInFinding(verdicts, code, { mirror, topic }) {

@@ -9,11 +9,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
-use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::InCheck;
 use truemirror_domain::side::BySide;
-use truemirror_readiness::{Depth, Finding, Inspector, Process, Severity};
+use truemirror_readiness::{Depth, Finding, Inspector, Measured, Process, Severity};
 
 use super::cause::RowCause;
 use super::report::{CheckReport, Verdict};
@@ -63,7 +62,7 @@ pub(super) async fn check(
         pairing,
     );
     let verdicts = inspector
-        .inspect(Depth::Findings, TIMEOUT, &Observations::new())
+        .inspect(Depth::Findings, TIMEOUT, &Measured::default())
         .await;
 
     for verdict in verdicts {

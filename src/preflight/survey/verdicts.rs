@@ -7,13 +7,12 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Pairing, Upstream};
-use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
-use truemirror_readiness::{Depth, Inspector, Verdict};
+use truemirror_readiness::{Depth, Inspector, Measured, Verdict};
 
 /// The verdicts on all mirrors of a file. A cluster that takes longer than `time_limit` counts as
 /// silent.
@@ -94,7 +93,7 @@ async fn of_mirror(
         &upstream,
         pairing.map(Arc::new),
     )
-    .inspect(depth, time_limit, &Observations::new())
+    .inspect(depth, time_limit, &Measured::default())
     .await;
     if is_unread && let Some(own) = verdicts.first_mut() {
         own.withdraw(topic);

@@ -21,10 +21,12 @@ use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
+use truemirror_domain::comparison::Difference;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::write_fence::is_denial;
@@ -164,6 +166,7 @@ impl AclCopy {
                 .retain(|rule| !is_denial(rule) || copied.contains(rule));
         }
         self.retain_unwanted_twice(&mut changes);
+        self.show_missing(&changes.create);
 
         // If all topics were stopped meanwhile, the mirror has failed over, and its ACLs stay.
         if changes.is_empty() || !self.is_due() {
@@ -213,6 +216,22 @@ impl AclCopy {
             }
             paired => Ok(paired),
         }
+    }
+
+    fn show_missing(&self, rules: &BTreeSet<AclRule>) {
+        let texts = rules.iter().map(AclRule::to_string);
+        let differences = texts.map(|rule| {
+            Difference::of_job(
+                DifferenceKind::Acl,
+                None,
+                &rule,
+                format!("for example {rule}"),
+            )
+        });
+        self.context
+            .jobs
+            .last_reads()
+            .compared(JobName::Acls, differences.collect());
     }
 
     /// Postpones the removals that the previous round did not find due.

@@ -24,8 +24,10 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Upstream;
+use truemirror_domain::comparison::Difference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
@@ -191,6 +193,8 @@ struct DueChanges {
     renewed: Vec<(Arc<str>, Vec<ConfigChange>)>,
     /// The topics that must be held with other values.
     held_anew: Vec<Arc<str>>,
+    /// All configs that differ, also those that are not sent again.
+    differences: Vec<Difference>,
     /// The first error that an operator should read.
     failure: Option<String>,
 }
@@ -389,6 +393,12 @@ impl ConfigCopy {
             self.compare_chunk(names, &held, &mut due).await?;
         }
         self.retain_mirrored(&mut due, &held).await?;
+        if !self.is_last {
+            self.context
+                .jobs
+                .last_reads()
+                .compared(JobName::Configs, due.differences);
+        }
 
         let mirror = &self.context.mirror;
         debug!(
@@ -515,7 +525,13 @@ impl ConfigCopy {
         held_topic: &HeldTopic,
         due: &mut DueChanges,
     ) {
-        self.check_expiry(topic, &effective(copy));
+        let difference = |key: &str, detail| {
+            Difference::of_job(DifferenceKind::Config, Some(topic), key, detail)
+        };
+        if self.check_expiry(topic, &effective(copy)) {
+            let detail = format!("{topic} needs an unlimited retention while it is mirrored");
+            due.differences.push(difference("retention", detail));
+        }
 
         let exclude = |key: &str| self.exclude.matches(key);
         let source = original.configs(copy);
@@ -537,6 +553,11 @@ impl ConfigCopy {
         let copied =
             |key: &str| is_copied(key, &exclude) && !is_reserved(&held_topic.restored, key);
         let differ = differences(&source, &destination, &held, copied);
+        for (key, value) in &differ {
+            let detail = format!("{topic} needs {}", in_words(key, value.as_deref()));
+            due.differences.push(difference(key, detail));
+        }
+
         let changes = self.ledger.due(topic, differ, self.begun.elapsed());
         if !changes.is_empty() {
             due.changes.push((Arc::clone(topic), changes));

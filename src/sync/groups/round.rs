@@ -254,6 +254,11 @@ impl OffsetCopy {
         self.commit_wait.end_round(scope, stats);
         if is_periodic {
             self.has_uncopied_commits = stats.has_uncopied_commits;
+            let unequal = (stats.failed == 0).then(|| std::mem::take(&mut stats.unequal));
+            self.context
+                .jobs
+                .last_reads()
+                .compared_groups(unequal, stats.active);
         }
         let age = self.commit_wait.age();
         let known_age = if self.has_uncopied_commits { None } else { age };
@@ -291,7 +296,7 @@ impl OffsetCopy {
             read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &at_source, &at_destination);
         let mut pending = self.ours.differing(&at_source, &at_destination);
-        self.note_idle_groups(at_source, &pending, &at_destination);
+        stats.unequal = self.note_idle_groups(at_source, &pending, &at_destination);
 
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
@@ -344,12 +349,14 @@ impl OffsetCopy {
     }
 
     /// Remembers the groups whose commits are equal at both clusters, so later rounds skip them.
+    /// Returns the other groups.
     fn note_idle_groups(
         &mut self,
         at_source: OffsetsByGroup,
         pending: &OffsetsByGroup,
         at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
-    ) {
+    ) -> BTreeSet<Arc<str>> {
+        let mut unequal = BTreeSet::new();
         for (group, offsets) in at_source {
             let is_equal = |at_destination: &DestinationGroup| {
                 offsets
@@ -358,8 +365,11 @@ impl OffsetCopy {
             };
             if !pending.contains_key(&group) && at_destination.get(&group).is_some_and(is_equal) {
                 self.idle.found_equal(&group, &offsets);
+            } else {
+                unequal.insert(group);
             }
         }
+        unequal
     }
 
     /// Writes to the state topic which offsets truemirror is about to commit.

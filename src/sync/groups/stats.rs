@@ -33,15 +33,20 @@ pub(super) struct RoundStats {
     pub(super) ahead: u64,
     /// Offsets that groups have read since the last round.
     pub(super) repeats: i64,
-    /// A group has a commit in a mirrored partition that the round leaves out, such as a PAUSED one.
+    /// The round leaves out a commit: its partition is PAUSED, for example, or its group has members
+    /// on the destination.
     pub(super) has_uncopied_commits: bool,
     pub(super) failed: u64,
     /// The groups for which a right on the group or on a topic is missing.
     pub(super) denied: BTreeSet<Arc<str>>,
+    /// The groups whose offsets the round has not found equal on both clusters.
+    pub(super) unequal: BTreeSet<Arc<str>>,
     /// Why a commit waits for a later round, without an error.
     pub(super) deferred: Option<String>,
     /// The first of the errors that last longest.
     failure: Option<Failure>,
+    /// The first request without a response.
+    unreached: Option<String>,
 }
 
 #[derive(Debug)]
@@ -115,6 +120,7 @@ impl RoundStats {
             current.is_none_or(|current| current.offset < commit.offset)
         });
         if let Some((name, commit)) = behind {
+            self.has_uncopied_commits = true;
             self.deferred = Some(format!(
                 "group {} has members at {destination}, so it cannot get offset {} of {name}; \
                  stop its consumers there and wait for their session timeout, or add the group to \
@@ -132,6 +138,7 @@ impl RoundStats {
         if let Some(failure) = part.failure {
             self.note(failure);
         }
+        self.unreached = self.unreached.take().or(part.unreached);
         self.failed = failed;
     }
 
@@ -200,6 +207,7 @@ impl RoundStats {
 
     pub(super) fn note_unreached(&mut self, what: &str) {
         self.failed += 1;
+        self.unreached.get_or_insert_with(|| what.to_owned());
         debug!(what, "group offsets wait for the next round");
     }
 
@@ -220,8 +228,11 @@ impl RoundStats {
                 Err(RoundError::Passing(failure.message.clone()))
             }
             Some(failure) => Err(RoundError::Failed(failure.message.clone())),
-            None if self.failed > 0 => Err(RoundError::Unreached("groups or logs".to_owned())),
-            None => Ok(()),
+            None => self
+                .unreached
+                .clone()
+                .map(RoundError::Unreached)
+                .map_or(Ok(()), Err),
         }
     }
 }

@@ -5,20 +5,23 @@ pub(crate) mod commit_age;
 pub mod context;
 pub mod periodic;
 pub(crate) mod polls;
+mod reads;
 pub(crate) mod rounds;
 pub mod source_topics;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use truemirror_domain::comparison::JobReads;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::status::{JobName, JobStatus};
 use truemirror_metrics::Metrics;
 
 use self::commit_age::CommitAge;
+use self::reads::LastReads;
 
 /// Why a round did not do all of its work. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +56,7 @@ pub struct Jobs {
     states: Mutex<BTreeMap<JobName, JobState>>,
     repeats: Mutex<Option<i64>>,
     commit_age: Mutex<Option<CommitAge>>,
+    last_reads: Mutex<LastReads>,
     /// Asks each job for a round now.
     requests: Mutex<BTreeMap<JobName, tokio::sync::mpsc::Sender<rounds::Reply>>>,
 }
@@ -76,6 +80,7 @@ impl Jobs {
             states: Mutex::default(),
             repeats: Mutex::default(),
             commit_age: Mutex::default(),
+            last_reads: Mutex::default(),
             requests: Mutex::default(),
         }
     }
@@ -86,6 +91,24 @@ impl Jobs {
         states.values().map(|state| state.status.clone()).collect()
     }
 
+    pub(crate) fn last_reads(&self) -> MutexGuard<'_, LastReads> {
+        self.last_reads
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The reads of the jobs that are not older than `max_age`.
+    #[doc(hidden)]
+    pub fn recent_reads(&self, max_age: Duration) -> JobReads {
+        self.last_reads().recent(max_age)
+    }
+
+    /// True once after a job has recovered, or after a group has got members on the destination.
+    #[doc(hidden)]
+    pub fn take_news(&self) -> bool {
+        std::mem::take(&mut self.last_reads().has_news)
+    }
+
     /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and
     /// then the first success after it.
     pub fn ended(&self, job: JobName, begun: Instant, outcome: Result<(), RoundError>) {
@@ -94,6 +117,8 @@ impl Jobs {
             .sync_round_seconds
             .with_label_values(&labels)
             .set(begun.elapsed().as_secs_f64());
+
+        self.last_reads().ended(job, &outcome);
 
         let now_ms = (self.wall_clock_ms)();
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
@@ -201,6 +226,7 @@ impl Jobs {
 
     /// Forgets the job, because another process runs it now and shows its outcome.
     pub fn rest(&self, job: JobName) {
+        self.last_reads().forget(job);
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         if states.remove(&job).is_some() {
             let labels = [&*self.mirror, job.name()];

@@ -1,0 +1,222 @@
+//! The regular look at the mirrors that a process coordinates. It notes lasting differences for both
+//! sites, and shows the verdicts in the log and the metrics. Must not judge: `readiness` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus::core::Number;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+use truemirror_domain::comparison::Comparison;
+use truemirror_domain::comparison::clock::{DifferenceClock, LookTime};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+use truemirror_metrics::Metrics;
+use truemirror_readiness::{Depth, Finding, Severity, Verdict};
+use truemirror_sync::jobs::context::MirrorContext;
+
+use crate::verdicts::{LONGEST_TIMEOUT, Occasion};
+use crate::view::{MirrorView, View};
+
+/// The pause between two regular inspections. With a session timeout of 10 s, the log names a dead
+/// process of the other site within a minute.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The shortest pause, after news of a job or a new note.
+const SPACING: Duration = Duration::from_secs(2);
+
+/// Runs until it is dropped.
+pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
+    let started_at = Instant::now();
+    let mut clocks = BTreeMap::<Arc<str>, DifferenceClock>::new();
+    let mut logged = BTreeSet::new();
+    let mut pause = INTERVAL;
+    loop {
+        timeout(pause, until_news(&view)).await.ok();
+        pause = INTERVAL;
+
+        let is_watched =
+            |name: &str| view.states.coordinates(name) && view.states.model().is_loaded();
+        clocks.retain(|name, _| is_watched(name));
+
+        let mut verdicts = Vec::new();
+        for mirror in view.mirrors().iter() {
+            let name = &mirror.configured.name;
+            if !is_watched(name) {
+                continue;
+            }
+            timeout(LONGEST_TIMEOUT, remove_old_notes(&mirror.lister.context))
+                .await
+                .ok();
+
+            let request = Depth::Lag.request(Some(name), LONGEST_TIMEOUT);
+            let of_mirror = Box::pin(view.inspect(mirror, &request, Occasion::RegularLook)).await;
+            if let Some(comparison) = of_mirror.first().and_then(|own| own.comparison.as_ref()) {
+                let clock = clocks.entry(Arc::clone(name)).or_default();
+                if note_differences(mirror, comparison, clock, started_at.elapsed()).await {
+                    pause = SPACING;
+                }
+            }
+            verdicts.extend(of_mirror);
+        }
+
+        count_findings(&verdicts, &metrics);
+        show_losses(&verdicts, &metrics);
+        logged = log_new_findings(&verdicts, &logged);
+    }
+}
+
+async fn until_news(view: &View) {
+    loop {
+        sleep(SPACING).await;
+        if view.mirrors().iter().any(|mirror| mirror.jobs.take_news()) {
+            return;
+        }
+    }
+}
+
+/// True if the note has changed. After an error, the next look writes it again.
+async fn note_differences(
+    mirror: &MirrorView,
+    comparison: &Comparison,
+    clock: &mut DifferenceClock,
+    elapsed: Duration,
+) -> bool {
+    let context = &mirror.lister.context;
+    let noted = context.states.model().differences(&context.mirror);
+    let now = LookTime {
+        elapsed,
+        wall_ms: (context.wall_clock_ms)(),
+    };
+
+    let due = clock.look(comparison, &noted, now, mirror.inspector.grace_period());
+    if due == noted {
+        return false;
+    }
+    let writing = context.states.note_differences(&context.mirror, due);
+    matches!(timeout(LONGEST_TIMEOUT, writing).await, Ok(Ok(())))
+}
+
+fn count_findings(verdicts: &[Verdict], metrics: &Metrics) {
+    metrics.findings.reset();
+    for verdict in verdicts {
+        for finding in &verdict.findings {
+            let labels: [&str; 5] = [
+                &verdict.mirror,
+                &verdict.source.name,
+                &verdict.destination.name,
+                finding.severity.name(),
+                &finding.code,
+            ];
+            metrics.findings.with_label_values(&labels).inc();
+        }
+    }
+}
+
+fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
+    let gauges = [
+        &metrics.loss_min_records,
+        &metrics.loss_max_records,
+        &metrics.loss_max_seconds,
+    ];
+    for gauge in gauges {
+        gauge.reset();
+    }
+
+    for verdict in verdicts.iter().filter(|verdict| verdict.leads()) {
+        let Some(loss) = &verdict.loss else { continue };
+        let labels: [&str; 3] = [
+            &verdict.mirror,
+            &verdict.source.name,
+            &verdict.destination.name,
+        ];
+        let bounds = [
+            Some(loss.least_records.into_f64()),
+            loss.most_records.map(Number::into_f64),
+            loss.most_seconds,
+        ];
+
+        // An unknown upper bound lies above every threshold of an alert.
+        for (gauge, bound) in gauges.into_iter().zip(bounds) {
+            let value = bound.unwrap_or(f64::INFINITY);
+            gauge.with_label_values(&labels).set(value);
+        }
+    }
+}
+
+/// Logs the findings whose texts are not in `logged`. Returns the texts of all that are in the log
+/// and still hold.
+fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut current = BTreeSet::new();
+    for verdict in verdicts {
+        let mirror = &verdict.mirror;
+        for finding in &verdict.findings {
+            // Such a finding only repeats that the source is unreachable, which the log has already.
+            let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
+            if awaits_source || !finding.rules().is_logged {
+                continue;
+            }
+
+            let Finding { code, text, .. } = finding;
+            let is_first_of_its_text = current.insert(text.clone());
+            if is_first_of_its_text && !logged.contains(text) {
+                warn!(mirror, code, "{}", finding.in_one_line());
+            }
+        }
+    }
+    current
+}
+
+/// Removes the notes that are of no more use: the first ends of a source that its copy has reached,
+/// and the acknowledgements of deleted rescue topics.
+async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
+    let MirrorContext {
+        mirror,
+        states,
+        destination,
+        ..
+    } = context;
+
+    let mut first_ends = states.model().first_ends(mirror);
+    let mut acknowledged = states.model().noted_topics(NoteKind::Acknowledged, mirror);
+    let is_held = |name: &Arc<str>| {
+        states
+            .model()
+            .topic(mirror, name)
+            .is_some_and(|record| record.is_held())
+    };
+    first_ends.retain(|name, _| is_held(name));
+
+    let names: Vec<_> = first_ends.keys().chain(&acknowledged).cloned().collect();
+    if names.is_empty() {
+        return None;
+    }
+    let metadata = destination
+        .refresh(Topics::Named(names.clone()))
+        .await
+        .ok()?;
+    let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
+
+    // The topic may have been stopped during the requests. Then the records of clients would count
+    // as copies.
+    first_ends.retain(|name, first_ends| {
+        let Some(ends) = ends.get(name) else {
+            return false;
+        };
+        let is_reached = |(partition, first_end)| ends.get(partition) >= Some(first_end);
+        is_held(name) && first_ends.iter().all(is_reached)
+    });
+    acknowledged.retain(|name| metadata.id_of(name).is_none());
+
+    for (kind, topics) in [
+        (NoteKind::FirstEnds, first_ends.into_keys().collect()),
+        (NoteKind::Acknowledged, Vec::from_iter(acknowledged)),
+    ] {
+        states.remove_notes(mirror, topics, kind).await.ok()?;
+    }
+    Some(())
+}

@@ -1,0 +1,151 @@
+//! Tells the differences that pass from those that last. Must not read a clock itself.
+//!
+//! An offset under load is always behind its source. Such a difference passes whenever the offset
+//! reaches the value that the source had when the difference was first seen.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::difference::{Comparison, Difference};
+use crate::state_topic::differences::{
+    Area, DifferenceKind, NOTED_OF_KIND, NotedDifference, NotedDifferences, Subject,
+};
+
+/// The grace period of a difference that waits for no round of a job.
+const SHORT_GRACE: Duration = Duration::from_secs(20);
+
+/// The most characters of a stored detail.
+const DETAIL_LENGTH: usize = 1_000;
+
+/// The time of one look at the clusters.
+#[derive(Clone, Copy, Debug)]
+pub struct LookTime {
+    /// By a monotonic clock.
+    pub elapsed: Duration,
+    /// Milliseconds since 1970.
+    pub wall_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Watched {
+    since: Duration,
+    target: Option<i64>,
+    /// The previous target was reached too late, so the offset is not known to keep up.
+    was_late: bool,
+}
+
+/// The memory of the process that coordinates a mirror.
+#[derive(Debug, Default)]
+pub struct DifferenceClock {
+    /// By subject and partition; `None` before the first look.
+    watched: Option<BTreeMap<(Subject, Option<i32>), Watched>>,
+}
+
+impl DifferenceClock {
+    /// Returns the note that follows `noted`. It changes only when a difference begins to last or
+    /// ends, so a busy mirror writes no records.
+    pub fn look(
+        &mut self,
+        comparison: &Comparison,
+        noted: &NotedDifferences,
+        now: LookTime,
+        grace: Duration,
+    ) -> NotedDifferences {
+        let earlier = self.watched.take();
+        let mut watched = earlier.clone().unwrap_or_default();
+        watched.retain(|(subject, _), _| comparison.leaves_open(subject));
+
+        let mut due = BTreeMap::new();
+        for difference in comparison
+            .differences
+            .iter()
+            .filter(|one| comparison.covers(&one.subject))
+        {
+            let subject = &difference.subject;
+            let key = (subject.clone(), difference.partition);
+            let is_overdue = |one: &Watched| {
+                now.elapsed.saturating_sub(one.since) >= grace_of(subject.kind, grace)
+            };
+            let anew = |was_late| Watched {
+                since: now.elapsed,
+                target: difference.progress.map(|progress| progress.target),
+                was_late,
+            };
+
+            let one = match earlier.as_ref().map(|earlier| earlier.get(&key)) {
+                // A new coordinator goes on where the last one has stopped.
+                None => anew(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
+                Some(None) => anew(false),
+                Some(Some(old)) if has_reached(difference, old) => anew(is_overdue(old)),
+                Some(Some(old)) => *old,
+            };
+            watched.insert(key, one);
+
+            // Other verdicts read only the groups that the note names.
+            let is_needed_now = difference.has_known_cause && subject.kind.area() == Area::Groups;
+            if one.was_late || is_overdue(&one) {
+                due.insert(subject.clone(), entry(difference, true, noted, now));
+            } else if is_needed_now && !due.contains_key(subject) {
+                due.insert(subject.clone(), entry(difference, false, noted, now));
+            }
+        }
+        self.watched = Some(watched);
+
+        let open = noted
+            .iter()
+            .filter(|(subject, _)| comparison.leaves_open(subject));
+        due.extend(open.map(|(subject, noted)| (subject.clone(), noted.clone())));
+        abridged(due)
+    }
+}
+
+fn grace_of(kind: DifferenceKind, usual: Duration) -> Duration {
+    if matches!(
+        kind,
+        DifferenceKind::Unreplicated | DifferenceKind::JobFailed
+    ) {
+        SHORT_GRACE
+    } else {
+        usual
+    }
+}
+
+fn has_reached(difference: &Difference, watched: &Watched) -> bool {
+    difference.progress.is_some_and(|progress| {
+        watched
+            .target
+            .is_none_or(|target| progress.reached >= target)
+    })
+}
+
+fn entry(
+    difference: &Difference,
+    is_lasting: bool,
+    noted: &NotedDifferences,
+    now: LookTime,
+) -> NotedDifference {
+    let detail: String = difference.detail.chars().take(DETAIL_LENGTH).collect();
+    // Other processes cannot ask a job for its error, so the note must have the current one.
+    let is_current = |old: &NotedDifference| {
+        difference.subject.kind != DifferenceKind::JobFailed || old.detail == detail
+    };
+
+    match noted.get(&difference.subject) {
+        Some(old) if old.is_lasting == is_lasting && is_current(old) => old.clone(),
+        Some(_) | None => NotedDifference {
+            is_lasting,
+            noted_ms: now.wall_ms,
+            detail,
+        },
+    }
+}
+
+fn abridged(mut due: NotedDifferences) -> NotedDifferences {
+    let mut counts = BTreeMap::<_, usize>::new();
+    due.retain(|subject, _| {
+        let count = counts.entry(subject.kind).or_default();
+        *count = count.saturating_add(1);
+        *count <= NOTED_OF_KIND
+    });
+    due
+}

@@ -1,0 +1,151 @@
+//! The result of one look at both clusters, and the part of it that an operator sees. Must not
+//! compare facts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::state_topic::differences::{Area, DifferenceKind, NotedDifferences, Subject};
+use crate::status::JobName;
+use crate::types::TopicPartition;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    pub subject: Subject,
+    pub partition: Option<i32>,
+    /// The values on both clusters, in words.
+    pub detail: String,
+    /// Set for an offset that follows another one.
+    pub progress: Option<Progress>,
+    /// The cause is known and no round removes it, so the difference is reported at once.
+    pub has_known_cause: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    pub reached: i64,
+    pub target: i64,
+}
+
+impl Difference {
+    /// A difference that a job has met.
+    pub fn of_job(
+        kind: DifferenceKind,
+        topic: Option<&Arc<str>>,
+        name: &str,
+        detail: String,
+    ) -> Self {
+        Self {
+            subject: Subject {
+                kind,
+                topic: topic.cloned(),
+                name: Some(name.into()),
+            },
+            partition: None,
+            detail,
+            progress: None,
+            has_known_cause: false,
+        }
+    }
+
+    pub(super) fn of_partition(
+        kind: DifferenceKind,
+        name: &TopicPartition,
+        detail: String,
+    ) -> Self {
+        Self {
+            subject: Subject {
+                kind,
+                topic: Some(Arc::clone(&name.topic)),
+                name: None,
+            },
+            partition: Some(name.partition),
+            detail,
+            progress: None,
+            has_known_cause: false,
+        }
+    }
+
+    pub(super) fn following(self, progress: Progress) -> Self {
+        Self {
+            progress: Some(progress),
+            ..self
+        }
+    }
+}
+
+/// The recent reads of the jobs of a mirror. Only the process that coordinates it has them.
+#[derive(Clone, Debug, Default)]
+pub struct JobReads {
+    /// Configs, ACLs and the failures of the jobs.
+    pub differences: Vec<Difference>,
+    /// All other groups had equal offsets. `None` without a recent round that has read all groups.
+    pub unequal_groups: Option<BTreeSet<Arc<str>>>,
+    /// The time since each job has compared both clusters.
+    pub ages: BTreeMap<JobName, Duration>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// The topics that would move, and whose differences no other finding explains.
+    pub topics: BTreeSet<Arc<str>>,
+    pub differences: Vec<Difference>,
+    /// The areas that this look could not compare. Their noted differences still count.
+    pub unread: BTreeSet<Area>,
+}
+
+/// A difference that an operator sees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reported<'c> {
+    pub detail: &'c str,
+    pub is_lasting: bool,
+    /// The time of `detail`, if this look could not confirm it.
+    pub last_known_ms: Option<i64>,
+}
+
+impl Comparison {
+    /// True if this look cannot tell whether a difference of an earlier look still exists.
+    pub(super) fn leaves_open(&self, subject: &Subject) -> bool {
+        self.unread.contains(&subject.kind.area()) && self.covers(subject)
+    }
+
+    pub fn covers(&self, subject: &Subject) -> bool {
+        match &subject.topic {
+            Some(topic) => self.topics.contains(topic),
+            None => !self.topics.is_empty(),
+        }
+    }
+
+    /// The differences that last, those with a known cause, and the last known ones of the areas
+    /// that are unread.
+    pub fn reported<'c>(
+        &'c self,
+        noted: &'c NotedDifferences,
+    ) -> BTreeMap<&'c Subject, Reported<'c>> {
+        let mut reported = BTreeMap::new();
+        for difference in &self.differences {
+            let is_lasting = noted
+                .get(&difference.subject)
+                .is_some_and(|noted| noted.is_lasting);
+            if is_lasting || difference.has_known_cause {
+                reported.entry(&difference.subject).or_insert(Reported {
+                    detail: &difference.detail,
+                    is_lasting,
+                    last_known_ms: None,
+                });
+            }
+        }
+
+        for (subject, noted) in noted
+            .iter()
+            .filter(|(subject, _)| self.leaves_open(subject))
+        {
+            reported.entry(subject).or_insert(Reported {
+                detail: &noted.detail,
+                is_lasting: noted.is_lasting,
+                last_known_ms: Some(noted.noted_ms),
+            });
+        }
+        reported
+    }
+}

@@ -1,0 +1,148 @@
+//! Compares the leaders, the replicas and the logs of one partition. Must not compare records.
+
+use super::difference::{Difference, Progress};
+use crate::seen::{Seen, Unread};
+use crate::side::BySide;
+use crate::state_topic::differences::DifferenceKind;
+use crate::types::TopicPartition;
+
+#[derive(Clone, Debug)]
+pub struct PartitionFacts {
+    pub name: TopicPartition,
+    pub replicas: BySide<Replicas>,
+    /// Must have been read before `original`. Then mirroring never puts the copy ahead.
+    pub copy: Seen<CopyLog>,
+    pub original: Seen<OriginalLog>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Replicas {
+    pub has_leader: bool,
+    pub assigned: usize,
+    pub in_sync: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct CopyLog {
+    pub start: i64,
+    pub end: i64,
+    /// The state topic explains a start above that of the source.
+    pub may_start_late: bool,
+    /// The log may end here although the source ends lower, after the control record of a stop.
+    pub adopted_end: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct OriginalLog {
+    pub start: i64,
+    pub last_stable: i64,
+    pub high_watermark: i64,
+    pub end: i64,
+}
+
+pub fn partition_differences(facts: &PartitionFacts, clusters: BySide<&str>) -> Vec<Difference> {
+    let name = &facts.name;
+    let is_silent = BySide {
+        source: is_unanswered(&facts.original),
+        destination: is_unanswered(&facts.copy),
+    };
+
+    let mut found = Vec::new();
+    for (side, replicas) in facts.replicas.iter() {
+        let cluster = clusters[side];
+        if !replicas.has_leader {
+            let detail = format!("{name} has no leader on {cluster}");
+            found.push(Difference {
+                has_known_cause: true,
+                ..Difference::of_partition(DifferenceKind::NoLeader, name, detail)
+            });
+        } else if is_silent[side] {
+            let detail = format!("the leader of {name} on {cluster} does not report its offsets");
+            found.push(Difference::of_partition(
+                DifferenceKind::LeaderSilent,
+                name,
+                detail,
+            ));
+        }
+    }
+
+    let BySide {
+        source,
+        destination,
+    } = facts.replicas;
+    if destination.has_leader && destination.in_sync < destination.assigned.min(source.in_sync) {
+        let detail = format!(
+            "{name} has {} of {} replicas in sync on {}",
+            destination.in_sync, destination.assigned, clusters.destination
+        );
+        found.push(Difference::of_partition(
+            DifferenceKind::ReplicasOutOfSync,
+            name,
+            detail,
+        ));
+    }
+
+    if let (Seen::Is(original), Seen::Is(copy)) = (&facts.original, &facts.copy) {
+        found.extend(log_differences(name, original, copy, clusters));
+    }
+    found
+}
+
+fn is_unanswered<T>(log: &Seen<T>) -> bool {
+    matches!(log, Seen::Unknown(cause) if *cause != Unread::NotAsked)
+}
+
+fn log_differences(
+    name: &TopicPartition,
+    original: &OriginalLog,
+    copy: &CopyLog,
+    clusters: BySide<&str>,
+) -> Vec<Difference> {
+    let BySide {
+        source,
+        destination,
+    } = clusters;
+    let difference = |kind, detail| Difference::of_partition(kind, name, detail);
+    let ends = |source_end: i64| {
+        format!(
+            "{name} ends at offset {} on {destination}, and at {source_end} on {source}",
+            copy.end
+        )
+    };
+
+    // A lower start of the copy is no difference: its trims are delayed on purpose.
+    let mut found = Vec::new();
+    if copy.start > original.start && !copy.may_start_late {
+        let detail = format!(
+            "{name} starts at offset {} on {destination}, and at {} on {source}",
+            copy.start, original.start
+        );
+        found.push(difference(DifferenceKind::LogStartsLate, detail));
+    }
+
+    // The records of an open transaction are not copied, and no application has read them.
+    if copy.end < original.last_stable {
+        let progress = Progress {
+            reached: copy.end,
+            target: original.last_stable,
+        };
+        found.push(
+            difference(DifferenceKind::LogBehind, ends(original.last_stable)).following(progress),
+        );
+    } else if copy.end > original.end.max(copy.adopted_end) {
+        found.push(difference(DifferenceKind::LogAhead, ends(original.end)));
+    }
+
+    if original.high_watermark < original.end {
+        let detail = format!(
+            "{name} has its high watermark at offset {} on {source}, and its log end at {}",
+            original.high_watermark, original.end
+        );
+        let progress = Progress {
+            reached: original.high_watermark,
+            target: original.end,
+        };
+        found.push(difference(DifferenceKind::Unreplicated, detail).following(progress));
+    }
+    found
+}

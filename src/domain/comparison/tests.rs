@@ -1,0 +1,261 @@
+//! Tables of the differences, and their ageing over several looks.
+#![cfg(test)]
+
+use std::time::Duration;
+
+use super::clock::{DifferenceClock, LookTime};
+use super::*;
+use crate::seen::{Seen, Unread};
+use crate::side::BySide;
+use crate::state_topic::differences::DifferenceKind::{self, *};
+use crate::state_topic::differences::{Area, NOTED_OF_KIND, NotedDifferences};
+use crate::types::TopicPartition;
+
+const CLUSTERS: BySide<&str> = BySide {
+    source: "east",
+    destination: "west",
+};
+const GRACE: Duration = Duration::from_secs(120);
+const COPY: CopyLog = CopyLog {
+    start: 10,
+    end: 100,
+    may_start_late: false,
+    adopted_end: -1,
+};
+const ORIGINAL: OriginalLog = OriginalLog {
+    start: 10,
+    last_stable: 100,
+    high_watermark: 100,
+    end: 100,
+};
+
+fn partition(copy: CopyLog, original: OriginalLog) -> PartitionFacts {
+    PartitionFacts {
+        name: TopicPartition::new("orders", 0),
+        replicas: BySide::from_fn(|_| Replicas {
+            has_leader: true,
+            assigned: 3,
+            in_sync: 3,
+        }),
+        copy: Seen::Is(copy),
+        original: Seen::Is(original),
+    }
+}
+
+fn only_kind(differences: &[Difference]) -> Option<DifferenceKind> {
+    assert!(differences.len() <= 1, "{differences:?}");
+    differences.first().map(|one| one.subject.kind)
+}
+
+#[test]
+fn a_log_differs_unless_a_rule_explains_its_start_and_its_end() {
+    let open_transaction = OriginalLog {
+        last_stable: 90,
+        ..ORIGINAL
+    };
+    let late_start = CopyLog {
+        start: 11,
+        may_start_late: true,
+        ..COPY
+    };
+    let after_stop = CopyLog {
+        end: 101,
+        adopted_end: 101,
+        ..COPY
+    };
+    let unreplicated = OriginalLog {
+        end: 101,
+        ..ORIGINAL
+    };
+
+    let cases = [
+        (COPY, ORIGINAL, None),
+        (CopyLog { start: 0, ..COPY }, ORIGINAL, None),
+        (CopyLog { start: 11, ..COPY }, ORIGINAL, Some(LogStartsLate)),
+        (late_start, ORIGINAL, None),
+        (CopyLog { end: 90, ..COPY }, ORIGINAL, Some(LogBehind)),
+        (CopyLog { end: 90, ..COPY }, open_transaction, None),
+        (CopyLog { end: 101, ..COPY }, ORIGINAL, Some(LogAhead)),
+        (after_stop, ORIGINAL, None),
+        (COPY, unreplicated, Some(Unreplicated)),
+    ];
+    for (copy, original, expected) in cases {
+        let found = partition_differences(&partition(copy, original), CLUSTERS);
+        assert_eq!(only_kind(&found), expected, "{copy:?} {original:?}");
+    }
+}
+
+#[test]
+fn a_partition_needs_a_responding_leader_and_as_many_replicas_in_sync() {
+    let cases: [(fn(&mut PartitionFacts), _); 6] = [
+        (
+            |facts| facts.replicas.source.has_leader = false,
+            Some(NoLeader),
+        ),
+        (
+            |facts| facts.replicas.destination.has_leader = false,
+            Some(NoLeader),
+        ),
+        (
+            |facts| facts.replicas.destination.in_sync = 2,
+            Some(ReplicasOutOfSync),
+        ),
+        (|facts| facts.replicas.source.in_sync = 2, None),
+        (
+            |facts| facts.copy = Seen::Unknown(Unread::Unreachable(String::new())),
+            Some(LeaderSilent),
+        ),
+        (|facts| facts.copy = Seen::NOT_ASKED, None),
+    ];
+    for (change, expected) in cases {
+        let mut facts = partition(COPY, ORIGINAL);
+        change(&mut facts);
+        assert_eq!(
+            only_kind(&partition_differences(&facts, CLUSTERS)),
+            expected,
+            "{facts:?}"
+        );
+    }
+}
+
+fn offsets_of(
+    group: &str,
+    source: i64,
+    destination: Option<i64>,
+    has_members: bool,
+) -> Vec<Difference> {
+    let name = TopicPartition::new("orders", 0);
+    let offsets = BySide {
+        source: Some(source),
+        destination,
+    };
+    let facts = GroupFacts {
+        group: group.into(),
+        offsets: offsets.map(|offset| {
+            offset
+                .map(|offset| (name.clone(), offset))
+                .into_iter()
+                .collect()
+        }),
+        has_members_on_destination: has_members,
+        may_read_copies: false,
+    };
+    group_differences(&facts, &[(name, 10..=100)].into(), CLUSTERS)
+}
+
+#[test]
+fn a_group_differs_if_it_would_go_on_at_another_record() {
+    let cases = [
+        (60, Some(60), false, None),
+        (5, Some(10), false, None),
+        (120, Some(100), false, None),
+        (60, None, false, Some(OffsetMissing)),
+        (60, Some(50), false, Some(OffsetBehind)),
+        (60, Some(70), false, Some(OffsetAhead)),
+        (60, None, true, Some(GroupOnStandby)),
+        (60, Some(50), true, Some(GroupOnStandby)),
+        (60, Some(70), true, None),
+    ];
+    for (source, destination, has_members, expected) in cases {
+        let found = offsets_of("billing", source, destination, has_members);
+        assert_eq!(
+            only_kind(&found),
+            expected,
+            "{source} {destination:?} {has_members}"
+        );
+    }
+}
+
+/// A coordinator that looks at the clusters once a minute.
+#[derive(Default)]
+struct Watch {
+    clock: DifferenceClock,
+    noted: NotedDifferences,
+    elapsed: Duration,
+}
+
+impl Watch {
+    /// Returns the number of reported differences.
+    fn look_at(&mut self, comparison: &Comparison) -> usize {
+        self.elapsed += Duration::from_secs(60);
+        let now = LookTime {
+            elapsed: self.elapsed,
+            wall_ms: self.elapsed.as_millis().try_into().unwrap(),
+        };
+        self.noted = self.clock.look(comparison, &self.noted, now, GRACE);
+        comparison.reported(&self.noted).len()
+    }
+
+    fn look(&mut self, source: i64, destination: i64) -> usize {
+        self.look_at(&with(offsets_of(
+            "billing",
+            source,
+            Some(destination),
+            false,
+        )))
+    }
+
+    fn with_lasting_difference() -> Self {
+        let mut watch = Self::default();
+        assert_eq!([30, 40, 50].map(|source| watch.look(source, 20)), [0, 0, 1]);
+        watch
+    }
+}
+
+fn with(differences: Vec<Difference>) -> Comparison {
+    Comparison {
+        topics: ["orders".into()].into(),
+        differences,
+        ..Comparison::default()
+    }
+}
+
+#[test]
+fn an_offset_that_is_always_behind_but_keeps_up_is_never_reported() {
+    let mut watch = Watch::default();
+    for source in (20..100).step_by(10) {
+        assert_eq!(watch.look(source, source - 5), 0);
+    }
+}
+
+#[test]
+fn a_lasting_difference_is_written_once_and_ends_when_the_offset_keeps_up() {
+    let mut watch = Watch::with_lasting_difference();
+    let noted = watch.noted.clone();
+
+    assert_eq!(watch.look(60, 30), 1);
+    assert_eq!(watch.noted, noted);
+    assert_eq!(watch.look(70, 65), 0);
+}
+
+#[test]
+fn a_note_does_not_replace_the_look_at_the_clusters() {
+    let watch = Watch::with_lasting_difference();
+    assert!(with(Vec::new()).reported(&watch.noted).is_empty());
+}
+
+#[test]
+fn a_difference_outlasts_a_new_coordinator_and_an_unreachable_source() {
+    let mut watch = Watch::with_lasting_difference();
+    watch.clock = DifferenceClock::default();
+    assert_eq!(watch.look(60, 20), 1);
+
+    let mut blind = Comparison {
+        unread: [Area::Groups].into(),
+        ..with(Vec::new())
+    };
+    assert_eq!(watch.look_at(&blind), 1);
+    assert_eq!(watch.look(60, 20), 1);
+
+    blind.topics.clear();
+    assert_eq!(watch.look_at(&blind), 0);
+}
+
+#[test]
+fn groups_with_members_are_noted_at_once_up_to_the_limit() {
+    let groups = (0..200).flat_map(|index| offsets_of(&format!("group-{index}"), 60, None, true));
+    let mut watch = Watch::default();
+
+    assert_eq!(watch.look_at(&with(groups.collect())), 200);
+    assert_eq!(watch.noted.len(), NOTED_OF_KIND);
+}

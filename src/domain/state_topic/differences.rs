@@ -1,0 +1,76 @@
+//! The differences between both clusters that the coordinator of a mirror has noted. Both sites read
+//! them, also when the source is unreachable. Must not find a difference: `comparison` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DifferenceKind {
+    NoLeader,
+    /// A leader does not report the offsets of its log.
+    LeaderSilent,
+    /// The source's high watermark is below records that its leader has acknowledged.
+    Unreplicated,
+    LogStartsLate,
+    LogBehind,
+    LogAhead,
+    ReplicasOutOfSync,
+    /// A group cannot get its offsets, because it has members on the destination.
+    GroupOnStandby,
+    OffsetMissing,
+    OffsetAhead,
+    OffsetBehind,
+    Config,
+    Acl,
+    JobFailed,
+}
+
+/// The read that shows a difference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Area {
+    Partitions,
+    Groups,
+    Jobs,
+}
+
+impl DifferenceKind {
+    pub const fn area(self) -> Area {
+        match self {
+            Self::NoLeader
+            | Self::LeaderSilent
+            | Self::Unreplicated
+            | Self::LogStartsLate
+            | Self::LogBehind
+            | Self::LogAhead
+            | Self::ReplicasOutOfSync => Area::Partitions,
+            Self::GroupOnStandby | Self::OffsetMissing | Self::OffsetAhead | Self::OffsetBehind => {
+                Area::Groups
+            }
+            Self::Config | Self::Acl | Self::JobFailed => Area::Jobs,
+        }
+    }
+}
+
+/// The thing that differs. All partitions of a topic share a subject.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    pub kind: DifferenceKind,
+    pub topic: Option<Arc<str>>,
+    /// The group, the config, the ACL or the job.
+    pub name: Option<Arc<str>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotedDifference {
+    /// The jobs have had enough time to remove the difference.
+    pub is_lasting: bool,
+    /// The time of `detail`, in milliseconds since 1970.
+    pub noted_ms: i64,
+    /// The values on both clusters, in words.
+    pub detail: String,
+}
+
+pub type NotedDifferences = BTreeMap<Subject, NotedDifference>;
+
+/// The most subjects of one kind, so that the note fits into a record.
+pub const NOTED_OF_KIND: usize = 50;

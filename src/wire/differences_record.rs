@@ -1,0 +1,104 @@
+//! The note about the differences between both clusters as fields and back. Must not judge them.
+
+use std::sync::Arc;
+
+use truemirror_domain::state_topic::differences::{
+    DifferenceKind, NotedDifference, NotedDifferences, Subject,
+};
+
+use crate::schema::wire_struct;
+
+/// The kinds by their stored numbers.
+const KINDS: [(i8, DifferenceKind); 14] = [
+    (0, DifferenceKind::NoLeader),
+    (1, DifferenceKind::LeaderSilent),
+    (2, DifferenceKind::Unreplicated),
+    (3, DifferenceKind::LogStartsLate),
+    (4, DifferenceKind::LogBehind),
+    (5, DifferenceKind::LogAhead),
+    (6, DifferenceKind::ReplicasOutOfSync),
+    (7, DifferenceKind::GroupOnStandby),
+    (8, DifferenceKind::OffsetMissing),
+    (9, DifferenceKind::OffsetAhead),
+    (10, DifferenceKind::OffsetBehind),
+    (11, DifferenceKind::Config),
+    (12, DifferenceKind::Acl),
+    (13, DifferenceKind::JobFailed),
+];
+
+wire_struct! {
+    /// Value of type 78.
+    pub struct DifferencesFields {
+        differences: Vec<DifferenceFields> [0..],
+    }
+}
+
+wire_struct! {
+    /// One subject that differs.
+    pub struct DifferenceFields {
+        kind: i8 [0..],
+        topic: Option<Arc<str>> [0..],
+        name: Option<Arc<str>> [0..],
+        is_lasting: bool [0..],
+        noted_ms: i64 [0..],
+        detail: Arc<str> [0..],
+    }
+}
+
+impl DifferencesFields {
+    pub(crate) fn of(note: &NotedDifferences) -> Self {
+        let differences = note.iter().filter_map(|(subject, noted)| {
+            let (number, _) = KINDS.into_iter().find(|(_, kind)| *kind == subject.kind)?;
+            Some(DifferenceFields {
+                kind: number,
+                topic: subject.topic.clone(),
+                name: subject.name.clone(),
+                is_lasting: noted.is_lasting,
+                noted_ms: noted.noted_ms,
+                detail: noted.detail.as_str().into(),
+            })
+        });
+        Self {
+            differences: differences.collect(),
+        }
+    }
+
+    /// Leaves out a kind of a newer version, whose own processes report it.
+    pub(crate) fn into_note(self) -> NotedDifferences {
+        let differences = self.differences.into_iter().filter_map(|fields| {
+            let (_, kind) = KINDS
+                .into_iter()
+                .find(|(number, _)| *number == fields.kind)?;
+            let subject = Subject {
+                kind,
+                topic: fields.topic,
+                name: fields.name,
+            };
+            let noted = NotedDifference {
+                is_lasting: fields.is_lasting,
+                noted_ms: fields.noted_ms,
+                detail: fields.detail.to_string(),
+            };
+            Some((subject, noted))
+        });
+        differences.collect()
+    }
+}
+
+#[cfg(test)]
+pub(crate) fn example() -> NotedDifferences {
+    let entry = |(number, kind): (i8, DifferenceKind)| {
+        let subject = Subject {
+            kind,
+            topic: (number < 12).then(|| "orders".into()),
+            name: (number > 6).then(|| "billing".into()),
+        };
+        let noted = NotedDifference {
+            is_lasting: number != 7,
+            noted_ms: number.into(),
+            detail: "words".to_owned(),
+        };
+        (subject, noted)
+    };
+    KINDS.map(entry).into()
+}
