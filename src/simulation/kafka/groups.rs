@@ -47,6 +47,8 @@ pub(crate) struct Group {
     pub(crate) is_streams: bool,
     /// An application consumes, so that nobody else may commit.
     pub(crate) has_consumers: bool,
+    /// Its partition of `__consumer_offsets` has no leader, so no broker lists the group.
+    pub(crate) has_lost_coordinator: bool,
     /// By instance id.
     members: BTreeMap<Arc<str>, Member>,
     generation: i32,
@@ -262,6 +264,10 @@ impl State {
         request: FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
         let coordinators = request.coordinator_keys.into_iter().map(|key| Coordinator {
+            error_code: match self.groups.get(&key) {
+                Some(group) if group.has_lost_coordinator => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                _ => ErrorCode::NONE,
+            },
             key,
             node_id: BrokerId(self.coordinator),
             host: self.name.into(),
@@ -298,7 +304,11 @@ impl State {
             return ListGroupsResponse::default();
         }
 
-        let groups = self.groups.iter().map(|(id, group)| {
+        let listed = self
+            .groups
+            .iter()
+            .filter(|(_, group)| !group.has_lost_coordinator);
+        let groups = listed.map(|(id, group)| {
             let (protocol, kind) = if group.is_streams {
                 ("streams", "Streams")
             } else {

@@ -108,6 +108,28 @@ impl Partition {
         }
     }
 
+    /// The partition stays offline until a broker starts or stops.
+    pub(crate) fn lose_leader(&mut self) {
+        self.leader = NO_LEADER;
+        self.epoch.0 += 1;
+    }
+
+    /// An administrator lowers the replication factor by one.
+    pub(crate) fn lose_follower(&mut self) {
+        let follower = *self.real.iter().find(|id| **id != self.leader).unwrap();
+        for brokers in [&mut self.real, &mut self.replicas, &mut self.isr] {
+            brokers.retain(|id| *id != follower);
+        }
+    }
+
+    pub(crate) fn serving_replicas(&self) -> usize {
+        if self.has_real_leader() {
+            self.isr.len()
+        } else {
+            0
+        }
+    }
+
     /// An unclean election: the new leader lacks the offsets from `end` on.
     pub(crate) fn lose_tail(&mut self, end: i64) {
         for log in self.other_logs.values_mut().chain([&mut self.log]) {

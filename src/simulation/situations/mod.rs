@@ -7,10 +7,12 @@
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
 mod commands;
+mod damage;
 mod deleted_copies;
 mod kept_records;
 mod stage;
 mod table;
+mod true_verdicts;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,6 +43,7 @@ situations! {
     pair_without_processes,
     pair_with_topics_on_both_clusters,
     pair_with_a_write_on_the_standby,
+    pair_with_a_group_on_the_standby,
     pair_after_a_repair,
     conflict,
     silent_active_cluster,
@@ -62,7 +65,7 @@ fn play(arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {
 
     let playing = Box::pin(async {
         simulated::start();
-        let mut stage = Stage::new();
+        let mut stage = Stage::with_brokers(1);
         arrange(&mut stage).await;
         stage.into_transcripts()
     });

@@ -42,15 +42,16 @@ pub(super) struct Stage {
     directory: TempDir,
     /// Dropping a process kills it.
     processes: BTreeMap<Host, JoinSet<()>>,
+    metrics: BTreeMap<Host, Metrics>,
     step_began: Instant,
     transcripts: Transcripts,
 }
 
 impl Stage {
     /// `east` has the topics `orders` and `invoices`, and the group `billing`. `west` is empty.
-    pub(super) fn new() -> Self {
-        let east = Kafka::new("east", 9_092, 1);
-        let west = Kafka::new("west", 9_093, 1);
+    pub(super) fn with_brokers(brokers: i32) -> Self {
+        let east = Kafka::new("east", 9_092, brokers);
+        let west = Kafka::new("west", 9_093, brokers);
         for cluster in [&east, &west] {
             cluster.state().add_authorizer();
         }
@@ -70,6 +71,7 @@ impl Stage {
             west,
             directory: tempfile::tempdir().unwrap(),
             processes: BTreeMap::new(),
+            metrics: BTreeMap::new(),
             step_began: Instant::now(),
             transcripts: Transcripts::default(),
         }
@@ -89,17 +91,36 @@ impl Stage {
 
     /// Kills the earlier process of this host, if there is one.
     pub(super) async fn start(&mut self, host: Host) {
+        self.start_together(&[host]).await;
+    }
+
+    pub(super) async fn start_together(&mut self, hosts: &[Host]) {
+        for host in hosts {
+            self.spawn(*host).await;
+        }
+        self.settle().await;
+    }
+
+    async fn spawn(&mut self, host: Host) {
         self.processes.remove(&host);
         tokio::task::yield_now().await;
         let config = Config::load(self.path_of(host).as_ref(), host.site);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
+        let metrics = Metrics::new("0").unwrap();
+        self.metrics.insert(host, metrics.clone());
+
         self.processes.entry(host).or_default().spawn(async move {
-            let metrics = Metrics::new("0").unwrap();
             let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
             let ended = daemon.parts.join_next().await;
             panic!("the process of {host:?} has ended: {ended:?}");
         });
-        self.settle().await;
+    }
+
+    /// The first series of a metric.
+    pub(super) fn metric(&self, host: Host, name: &str) -> f64 {
+        let text = self.metrics[&host].text().unwrap();
+        let line = text.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
     }
 
     pub(super) async fn kill(&mut self, host: Host) {

@@ -19,13 +19,13 @@ const INTO_EAST: Host = Host {
     file: "into-east.toml",
     site: None,
 };
-const INTO_WEST: Host = Host {
+pub(super) const INTO_WEST: Host = Host {
     file: "into-west.toml",
     site: None,
 };
 
 pub(super) async fn pair_before_its_first_start(stage: &mut Stage) {
-    configure_pair(stage);
+    configure_pair(stage, "");
 
     record_reports(stage, WEST).await;
 }
@@ -71,6 +71,23 @@ pub(super) async fn pair_with_a_write_on_the_standby(stage: &mut Stage) {
     stage
         .record_with_json(WEST, "recover --topics orders --dry-run")
         .await;
+}
+
+/// The group has a member on the standby. Then the active cluster dies, and the process beside the
+/// standby restarts.
+pub(super) async fn pair_with_a_group_on_the_standby(stage: &mut Stage) {
+    stage.west.state().group("billing").has_consumers = true;
+    start_pair(stage).await;
+
+    stage.record_with_json(WEST, "status").await;
+    stage.record(EAST, "status").await;
+    record_moves(stage, WEST, "--to west").await;
+
+    stage.east.kill().await;
+    stage.kill(EAST).await;
+    stage.start(WEST).await;
+    stage.record(WEST, "status").await;
+    stage.record(WEST, "failover --to west --yes").await;
 }
 
 pub(super) async fn pair_after_a_repair(stage: &mut Stage) {
@@ -263,12 +280,13 @@ pub(super) async fn lose_east_and_fail_over(stage: &mut Stage) {
 }
 
 pub(super) async fn start_pair(stage: &mut Stage) {
-    configure_pair(stage);
+    configure_pair(stage, "");
     stage.start(WEST).await;
     stage.start(EAST).await;
 }
 
-fn configure_pair(stage: &Stage) {
+/// `more` is appended to the `[[mirror]]` table.
+pub(super) fn configure_pair(stage: &Stage, more: &str) {
     let sites = r#"
         [site.west]
         listener.bind = "127.0.0.1:9494"
@@ -277,11 +295,14 @@ fn configure_pair(stage: &Stage) {
         listener.bind = "127.0.0.1:9496"
         http.bind = "127.0.0.1:9497"
         "#;
-    stage.configure(WEST, &(configuration(&stage.east, &stage.west) + sites));
+    stage.configure(
+        WEST,
+        &(configuration(&stage.east, &stage.west) + more + sites),
+    );
 }
 
 /// Starts a one-way mirror from `east` to `west`. `more` is appended to its `[[mirror]]` table.
-async fn start_mirror(stage: &mut Stage, more: &str) {
+pub(super) async fn start_mirror(stage: &mut Stage, more: &str) {
     stage.configure(INTO_WEST, &(configuration(&stage.east, &stage.west) + more));
     stage.start(INTO_WEST).await;
 }

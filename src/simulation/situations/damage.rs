@@ -1,0 +1,265 @@
+//! Damages the standby of a pair in one way at a time, behind truemirror's back. Afterwards the
+//! standby is equal again, or `status` names the damage at both sites.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::sleep;
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::types::TopicPartition;
+use truemirror_host::simulated;
+
+use super::stage::{Host, Stage, produce};
+use super::table::{EAST, WEST, configure_pair};
+use crate::chance::{chance, millis_below, offset_between};
+use crate::kafka::log::Log;
+use crate::kafka::{APPLICATIONS, Configs, Kafka, State};
+use crate::seeds;
+
+/// Longer than the grace period and two regular looks.
+const NOTICING_TIME: Duration = Duration::from_secs(220);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Damage {
+    DeletedTopic,
+    ReplacedTopic,
+    AddedPartition,
+    LostLeader,
+    LostReplica,
+    LostFirstRecords,
+    LostLastRecords,
+    AddedRecords,
+    RemovedOffset,
+    LoweredOffset,
+    RaisedOffset,
+    MemberOfGroup,
+    LostGroupCoordinator,
+    RemovedAcl,
+    DenyingAcl,
+    ChangedConfig,
+    ChangedRetention,
+}
+
+impl Damage {
+    const ALL: [Self; 17] = [
+        Self::DeletedTopic,
+        Self::ReplacedTopic,
+        Self::AddedPartition,
+        Self::LostLeader,
+        Self::LostReplica,
+        Self::LostFirstRecords,
+        Self::LostLastRecords,
+        Self::AddedRecords,
+        Self::RemovedOffset,
+        Self::LoweredOffset,
+        Self::RaisedOffset,
+        Self::MemberOfGroup,
+        Self::LostGroupCoordinator,
+        Self::RemovedAcl,
+        Self::DenyingAcl,
+        Self::ChangedConfig,
+        Self::ChangedRetention,
+    ];
+
+    /// `amount` is below 40.
+    fn apply(self, standby: &mut State, amount: i64) {
+        match self {
+            Self::DeletedTopic => standby.delete_topic("orders"),
+            Self::ReplacedTopic => {
+                standby.delete_topic("orders");
+                standby.create_topic("orders", 2, Configs::new());
+            }
+            Self::AddedPartition => standby.widen("orders", 3),
+            Self::LostLeader => standby.partition("orders", 0).unwrap().lose_leader(),
+            Self::LostReplica => standby.partition("orders", 0).unwrap().lose_follower(),
+            Self::LostFirstRecords => orders(standby).expire(40 + amount),
+            Self::LostLastRecords => standby.partition("orders", 0).unwrap().lose_tail(100),
+            Self::AddedRecords => {
+                let (batch, _) = orders(standby).read(0..100, 1);
+                orders(standby).append(&batch);
+            }
+            Self::RemovedOffset => standby.group("billing").offsets.clear(),
+            Self::LoweredOffset => set_offset(standby, amount),
+            Self::RaisedOffset => set_offset(standby, 60 + amount),
+            Self::MemberOfGroup => standby.group("billing").has_consumers = true,
+            Self::LostGroupCoordinator => standby.group("billing").has_lost_coordinator = true,
+            Self::RemovedAcl => standby
+                .acls
+                .retain(|rule| *rule != read_acl(Permission::Allow)),
+            Self::DenyingAcl => standby.acls.extend([read_acl(Permission::Deny)]),
+            Self::ChangedConfig => set_config(standby, "min.compaction.lag.ms", amount),
+            Self::ChangedRetention => set_config(standby, "retention.ms", amount * 86_400_000),
+        }
+    }
+
+    /// True if a program could undo each repair at once.
+    fn can_recur(self) -> bool {
+        matches!(
+            self,
+            Self::RemovedOffset
+                | Self::LoweredOffset
+                | Self::RemovedAcl
+                | Self::ChangedConfig
+                | Self::ChangedRetention
+        )
+    }
+
+    /// A word that the finding about this damage must have.
+    fn subject(self) -> &'static str {
+        match self {
+            Self::RemovedOffset
+            | Self::LoweredOffset
+            | Self::RaisedOffset
+            | Self::MemberOfGroup
+            | Self::LostGroupCoordinator => "billing",
+            Self::RemovedAcl | Self::DenyingAcl => APPLICATIONS,
+            _ => "orders",
+        }
+    }
+}
+
+fn orders(cluster: &mut State) -> &mut Log {
+    &mut cluster.partition("orders", 0).unwrap().log
+}
+
+pub(super) fn set_offset(cluster: &mut State, offset: i64) {
+    let offsets = &mut cluster.group("billing").offsets;
+    offsets
+        .entry(TopicPartition::new("orders", 0))
+        .or_default()
+        .offset = offset;
+}
+
+pub(super) fn offset(cluster: &mut State) -> Option<i64> {
+    Some(cluster.group("billing").offsets.values().next()?.offset)
+}
+
+fn set_config(cluster: &mut State, key: &str, value: i64) {
+    let configs = &mut cluster.topics.get_mut("orders").unwrap().configs;
+    configs.insert(key.to_owned(), value.to_string());
+}
+
+fn read_acl(permission: Permission) -> AclRule {
+    AclRule {
+        resource_type: ResourceType::Topic,
+        resource_name: "orders".into(),
+        pattern_type: PatternType::Literal,
+        principal: APPLICATIONS.into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission,
+    }
+}
+
+/// Everything that an application would meet on a cluster, except the offset of its group.
+fn picture(cluster: &Kafka) -> String {
+    let state = cluster.state();
+    let topic = state.topics.get("orders").map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let log = &partition.log;
+            (
+                partition.serving_replicas(),
+                log.start()..log.end(),
+                log.committed(),
+            )
+        });
+        (&topic.configs, Vec::from_iter(partitions))
+    });
+    format!("{topic:?} {:?}", state.acls)
+}
+
+/// The exit code of `status`, and the codes of its findings that have `word`.
+async fn findings_about(stage: &Stage, host: Host, word: &str) -> (u8, BTreeSet<String>) {
+    let printed = stage.run(host, "status --json").await;
+    let status: Value = serde_json::from_str(&printed.stdout).unwrap();
+
+    let verdicts = status["mirrors"].as_array().unwrap().iter();
+    let codes = verdicts
+        .flat_map(|verdict| verdict["findings"].as_array().unwrap())
+        .filter(|finding| finding["text"].as_str().unwrap().contains(word))
+        .map(|finding| finding["code"].as_str().unwrap().to_owned());
+    (printed.exit_code, codes.collect())
+}
+
+async fn healthy_pair() -> Stage {
+    let mut stage = Stage::with_brokers(2);
+    stage.east.state().acls.insert(read_acl(Permission::Allow));
+    configure_pair(&stage, "acls.include = ['TOPIC;orders']");
+    stage.start_together(&[WEST, EAST]).await;
+
+    // A standby that has been active has other rules for its log starts and its groups.
+    if chance(25) {
+        stage.operate(WEST, "switch --to west --yes").await;
+        stage.operate(EAST, "switch --to east --yes").await;
+    }
+    produce(&stage.east, "orders", 10);
+    sleep(Duration::from_secs(5) + millis_below(30_000)).await;
+    stage
+}
+
+async fn damage_and_judge(damage: Damage, recurs: bool) {
+    simulated::start();
+    let stage = healthy_pair().await;
+    let healthy = picture(&stage.west);
+    assert_eq!(
+        findings_about(&stage, EAST, damage.subject()).await,
+        (0, BTreeSet::new())
+    );
+
+    let amount = offset_between(1, 39);
+    stage.west.change(|state| damage.apply(state, amount));
+    stage.east.change(|state| set_offset(state, 50));
+    assert!(
+        picture(&stage.west) != healthy || damage.subject() == "billing",
+        "{damage:?} has no effect"
+    );
+
+    let again = stage.west.wait_for(2 * NOTICING_TIME, |state| {
+        damage.apply(state, amount);
+        None::<()>
+    });
+    let asking = async {
+        sleep(NOTICING_TIME).await;
+        let at_west = findings_about(&stage, WEST, damage.subject()).await;
+        (
+            at_west,
+            findings_about(&stage, EAST, damage.subject()).await,
+        )
+    };
+    let (at_west, at_east) = tokio::select! {
+        _ = again, if recurs => panic!("status does not end"),
+        both = Box::pin(asking) => both,
+    };
+
+    let is_healed = picture(&stage.west) == healthy && offset(&mut stage.west.state()) == Some(50);
+    println!("{damage:?}, recurs: {recurs}, healed: {is_healed}, status: {at_west:?}");
+    assert!(
+        at_west == at_east,
+        "{damage:?}: the sites differ: {at_west:?} {at_east:?}"
+    );
+
+    // The configuration can choose fewer replicas, so that difference is a note.
+    let (exit_code, codes) = at_west;
+    let is_named = !codes.is_empty() && (exit_code != 0 || damage == Damage::LostReplica);
+    assert!(
+        is_healed || is_named,
+        "{damage:?} is neither healed nor named"
+    );
+}
+
+#[test]
+fn status_names_each_damage_that_is_not_healed() {
+    let once = Damage::ALL.map(|damage| (damage, false));
+    let recurring = Damage::ALL.into_iter().filter(|damage| damage.can_recur());
+    let cases: Vec<_> = once
+        .into_iter()
+        .chain(recurring.map(|damage| (damage, true)))
+        .collect();
+
+    let seeds = seeds::from_env("TRUEMIRROR_DAMAGES", cases.len().try_into().unwrap());
+    seeds::assert_all_pass(seeds, |seed| {
+        let (damage, recurs) = cases[usize::try_from(seed).unwrap() % cases.len()];
+        seeds::run(seed, Box::pin(damage_and_judge(damage, recurs)))
+    });
+}

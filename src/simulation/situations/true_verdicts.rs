@@ -1,0 +1,137 @@
+//! Situations in which no request fails, although a move would lose records or skip work.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::damage::{offset, set_offset};
+use super::play;
+use super::stage::produce;
+use super::table::{EAST, INTO_WEST, WEST, start_mirror, start_pair};
+
+#[test]
+fn a_healthy_pair_under_load_has_nothing_to_do() {
+    play(async |stage| {
+        start_pair(stage).await;
+
+        for second in 1..=240 {
+            produce(&stage.east, "orders", 1);
+            stage.east.change(|state| set_offset(state, 100 + second));
+            if second % 15 == 0 {
+                let site = if second % 2 == 0 { EAST } else { WEST };
+                let status = stage.run(site, "status").await;
+                assert_eq!(status.exit_code, 0, "{}", status.stdout);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
+}
+
+#[test]
+fn a_switch_does_not_end_without_the_groups_of_a_missing_coordinator() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(WEST).await;
+        set_offset(&mut stage.east.state(), 90);
+        stage.east.state().group("billing").has_lost_coordinator = true;
+        stage.start(WEST).await;
+
+        let status = stage.run(EAST, "status").await;
+        assert_eq!(status.exit_code, 1, "{status:?}");
+        let switch = stage
+            .run(WEST, "switch --to west --yes --timeout 20s")
+            .await;
+        assert_eq!(switch.exit_code, 1, "{switch:?}");
+        assert!(switch.stderr.contains("no coordinator"), "{switch:?}");
+        assert_eq!(offset(&mut stage.west.state()), Some(40));
+
+        stage.east.state().group("billing").has_lost_coordinator = false;
+        stage.operate(WEST, "switch --to west --yes").await;
+        assert_eq!(offset(&mut stage.west.state()), Some(90));
+    });
+}
+
+#[test]
+fn records_above_the_high_watermark_count_as_loss_and_hold_offsets_back() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage
+            .east
+            .state()
+            .partition("invoices", 0)
+            .unwrap()
+            .log
+            .replicate();
+        produce(&stage.east, "invoices", 60);
+        set_offset(&mut stage.east.state(), 100);
+        sleep(Duration::from_secs(30)).await;
+
+        let status = stage.run(EAST, "status").await.stdout;
+        assert!(status.contains("would lose at most 60 records"), "{status}");
+        assert_eq!(offset(&mut stage.west.state()), Some(40));
+
+        stage.settle().await;
+        stage.east.kill().await;
+        let failover = stage
+            .run(WEST, "failover --to west --max-lag 1h --yes")
+            .await;
+        assert_eq!(failover.exit_code, 3, "{failover:?}");
+        assert!(
+            failover
+                .stderr
+                .contains("acknowledged records of topic invoices"),
+            "{failover:?}"
+        );
+    });
+}
+
+#[test]
+fn the_lag_is_unknown_after_a_restart_without_the_source() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        assert!(stage.metric(INTO_WEST, "truemirror_lag_seconds") < 2.0);
+
+        stage.east.kill().await;
+        stage.start(INTO_WEST).await;
+        assert_eq!(
+            stage.metric(INTO_WEST, "truemirror_lag_seconds"),
+            f64::INFINITY
+        );
+    });
+}
+
+#[test]
+fn status_does_not_advise_reverse_for_copies_with_a_prefix() {
+    play(async |stage| {
+        start_mirror(stage, "topics.prefix = 'east.'").await;
+        stage.operate(INTO_WEST, "failover --all --yes").await;
+
+        let status = stage.run(INTO_WEST, "status").await.stdout;
+        assert!(status.contains("have a prefix"), "{status}");
+        assert!(!status.contains("truemirror reverse"), "{status}");
+    });
+}
+
+#[test]
+fn a_standby_that_was_installed_again_is_copied_or_named() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(WEST).await;
+        stage.west.change(|state| {
+            state.topics.clear();
+            state.groups.clear();
+            state.create_topic("orders", 2, Default::default());
+        });
+        stage.start(WEST).await;
+
+        let copied = stage.west.state().partition("orders", 0).unwrap().log.end();
+        for site in [EAST, WEST] {
+            let status = stage.run(site, "status").await;
+            assert!(
+                copied == 100 || status.stdout.contains("truemirror start"),
+                "{status:?}"
+            );
+            assert_eq!(status.exit_code == 0, copied == 100, "{status:?}");
+        }
+    });
+}
