@@ -63,6 +63,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
+use truemirror_domain::topics::standing::TopicClaims;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
@@ -82,7 +83,7 @@ use self::source_states::SourceStates;
 use self::step_error::StepError;
 use self::steps::StepQueue;
 use self::table::TopicTable;
-use self::topic::{ListedIdentity, Topic};
+use self::topic::{FollowUp, Topic, TopicEvent};
 use self::turns::{Admission, Turns};
 use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
@@ -339,7 +340,7 @@ impl TopicReconciler {
         let context = &self.context;
         while let Some((name, work)) = self.steps.pop() {
             if let Some(topic) = self.topics.get_mut(&name) {
-                topic.step_started(context, &work);
+                topic.on(TopicEvent::StepStarted(&work), context, &mut self.effects);
             }
 
             let entry = self.topics.get(&name).map(Topic::entry);
@@ -356,7 +357,8 @@ impl TopicReconciler {
         let restores = self.steps.pop_restores();
         for name in &restores {
             if let Some(topic) = self.topics.get_mut(name) {
-                topic.step_started(context, &TopicWork::Restore);
+                let event = TopicEvent::StepStarted(&TopicWork::Restore);
+                topic.on(event, context, &mut self.effects);
             }
         }
         self.running
@@ -366,7 +368,10 @@ impl TopicReconciler {
     fn on_hold_request(&mut self, name: &Arc<str>) {
         match self.topics.get_mut(name) {
             Some(topic) => {
-                topic.want_hold(&self.context, self.deletion.is_seen(), &mut self.effects)
+                let event = TopicEvent::HoldRequested {
+                    is_mirror_deleted: self.deletion.is_seen(),
+                };
+                topic.on(event, &self.context, &mut self.effects);
             }
             None => {
                 debug!(
@@ -403,7 +408,8 @@ impl TopicReconciler {
             Event::StepEnded(name, result) => self.on_step_ended(&name, result),
             Event::Claimed(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
-                    topic.on_claimed(&self.context, hold, &mut self.effects);
+                    let event = TopicEvent::ClaimPauseEnded(hold);
+                    topic.on(event, &self.context, &mut self.effects);
                 }
             }
             Event::Written { succeeded: false } => self.schedule.retry(),
@@ -456,7 +462,8 @@ impl TopicReconciler {
         }
 
         if let Some(topic) = self.topics.get_mut(name) {
-            topic.step_ended(&self.context, result, &mut self.effects);
+            let event = TopicEvent::StepEnded(result);
+            topic.on(event, &self.context, &mut self.effects);
         }
     }
 
@@ -579,7 +586,8 @@ impl TopicReconciler {
                 // Known topics are shown, and can be stopped, as without a source.
                 self.take_destination(None, destination);
                 for (_, topic) in self.topics.iter_mut() {
-                    topic.halt(context, &reason);
+                    let event = TopicEvent::SourceReplaced(&reason);
+                    topic.on(event, context, &mut self.effects);
                 }
                 return;
             }
@@ -619,7 +627,11 @@ impl TopicReconciler {
         self.endings
             .on_listed(&self.context, source, destination, &mut self.effects);
         for (_, topic) in self.topics.iter_mut() {
-            topic.take_as_listed(&self.context, source, destination, &mut self.effects);
+            let event = TopicEvent::DestinationListed {
+                source,
+                destination,
+            };
+            topic.on(event, &self.context, &mut self.effects);
         }
 
         self.is_known |= source.is_none();
@@ -662,8 +674,12 @@ impl TopicReconciler {
             context.newest_turns(name, ids, count(original))
         });
         let topic = self.topics.get_or_insert(name);
-        let is_idle = topic.on_listed(context, original, history.unwrap_or_default(), effects);
-        if !is_idle {
+        let event = TopicEvent::SourceListed {
+            original,
+            history: history.unwrap_or_default(),
+        };
+        topic.on(event, context, effects);
+        if topic.is_busy() {
             return;
         }
         if copy_id.is_some_and(|id| {
@@ -673,13 +689,17 @@ impl TopicReconciler {
             return;
         }
 
-        match topic.identify(context, original, copy, effects) {
-            ListedIdentity::Same => {
-                let reverse_mirror = self.source_states.reverse_mirror(context, name);
-                topic.reconcile(context, count(original), copy, reverse_mirror, effects);
-            }
-            ListedIdentity::Other => {}
-            ListedIdentity::Recovered => effects.push(self.topics.forget(context, name)),
+        let claims = TopicClaims {
+            reverse_mirror: self.source_states.reverse_mirror(context, name),
+            ..context.claims(name, copy_id)
+        };
+        let event = TopicEvent::BothListed {
+            original,
+            copy,
+            claims,
+        };
+        if topic.on(event, context, effects) == FollowUp::Forget {
+            effects.push(self.topics.forget(context, name));
         }
     }
 
@@ -715,7 +735,7 @@ impl TopicReconciler {
             self.schedule.retry();
         }
 
-        let recovered = self.topics.recovered(context);
+        let recovered = self.topics.recovered(context, &mut self.effects);
         let is_halted = self.source_id.is_halted();
         if !recovered.is_empty() && !is_halted {
             for name in recovered {

@@ -13,7 +13,7 @@ use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::events::{Effect, Effects};
-use super::topic::Topic;
+use super::topic::{FollowUp, Topic, TopicEvent};
 
 /// The topics by name.
 #[derive(Debug, Default)]
@@ -100,7 +100,7 @@ impl TopicTable {
     /// Takes a listing of the source. Forgets a missing topic that the mirror has not begun with.
     pub(super) fn on_missed(
         &mut self,
-        context: &Context,
+        context: &Arc<Context>,
         source: &Metadata,
         effects: &mut Effects,
     ) {
@@ -111,7 +111,7 @@ impl TopicTable {
             if !topic.is_ready() && !topic.is_begun(context) {
                 return topic.is_busy();
             }
-            topic.on_missed(context, effects);
+            topic.on(TopicEvent::SourceMissed, context, effects);
             true
         });
     }
@@ -137,20 +137,25 @@ impl TopicTable {
     }
 
     /// The topics that failed for good and were then recovered by an operator.
-    pub(super) fn recovered(&mut self, context: &Context) -> Vec<Arc<str>> {
-        self.iter_mut()
-            .filter_map(|(name, topic)| topic.check_recovery(context).then(|| Arc::clone(name)))
-            .collect()
+    pub(super) fn recovered(
+        &mut self,
+        context: &Arc<Context>,
+        effects: &mut Effects,
+    ) -> Vec<Arc<str>> {
+        let recovered = self.iter_mut().filter_map(|(name, topic)| {
+            let follow_up = topic.on(TopicEvent::StatesChanged, context, effects);
+            (follow_up == FollowUp::Forget).then(|| Arc::clone(name))
+        });
+        recovered.collect()
     }
 
     /// Hands each topic its record. True if the published topics change.
-    pub(super) fn follow_records(&mut self, context: &Context, effects: &mut Effects) -> bool {
+    pub(super) fn follow_records(&mut self, context: &Arc<Context>, effects: &mut Effects) -> bool {
         let mut changed = false;
         for (name, record) in context.records() {
             if let Some(topic) = self.get_mut(&name) {
-                changed |= topic.follow_start(&record, effects);
-                changed |= topic.follow_recreation(context, &record, effects);
-                changed |= topic.follow_restore(&record);
+                let follow_up = topic.on(TopicEvent::RecordRead(&record), context, effects);
+                changed |= follow_up == FollowUp::Publish;
             }
         }
         changed
@@ -160,7 +165,7 @@ impl TopicTable {
     /// mirror's coordinator may call this. `is_known` says that every topic was listed once.
     pub(super) fn queue_due(
         &mut self,
-        context: &Context,
+        context: &Arc<Context>,
         is_halted: bool,
         is_known: bool,
         effects: &mut Effects,
@@ -173,20 +178,30 @@ impl TopicTable {
             let diverged =
                 model.pick_partitions(mirror, |value| divergence(value).map(|_| value.clone()));
             for (name, topic) in self.iter_mut() {
-                let states = of_topic(&diverged, mirror, name);
-                topic.recreate_if_diverged(context, recreating.contains_key(name), states, effects);
+                let event = TopicEvent::DivergencesRead {
+                    is_recreating: recreating.contains_key(name),
+                    diverged: of_topic(&diverged, mirror, name).collect(),
+                };
+                topic.on(event, context, effects);
             }
         }
 
         let states = LazyCell::new(|| model.partitions_of(mirror));
         for (name, topic) in self.iter_mut() {
-            topic.hold_if_adopted(context, || of_topic(&states, mirror, name), effects);
+            if topic.awaits_comparison() {
+                let partitions = of_topic(&states, mirror, name).collect();
+                topic.on(TopicEvent::PartitionsRead(partitions), context, effects);
+            }
         }
 
         let stopped = context.pick(|record| record.is_to_be_given_back().then(|| record.clone()));
         for (name, record) in stopped {
             if let Some(topic) = self.get_mut(&name) {
-                topic.restore_if_stopped(context, &record, is_known, effects);
+                let event = TopicEvent::StopRead {
+                    record: &record,
+                    are_topics_known: is_known,
+                };
+                topic.on(event, context, effects);
             }
         }
     }

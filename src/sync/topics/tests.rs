@@ -235,10 +235,19 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
         ..TopicValue::default()
     };
     let mut topic = Topic::new(&"t".into());
-    topic.on_claimed(&reconciler.context, hold, &mut Effects::new());
+    topic.on(
+        TopicEvent::ClaimPauseEnded(hold),
+        &reconciler.context,
+        &mut Effects::new(),
+    );
     // The first record is older than the hold.
     for (record, is_held) in [(&restored, true), (&held, true), (&restored, false)] {
-        assert_eq!(topic.follow_restore(record), !is_held);
+        let follow_up = topic.on(
+            TopicEvent::RecordRead(record),
+            &reconciler.context,
+            &mut Effects::new(),
+        );
+        assert_eq!(follow_up == FollowUp::Publish, !is_held);
         assert_eq!(topic.is_held(), is_held);
     }
 }

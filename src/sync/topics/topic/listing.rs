@@ -19,6 +19,7 @@ use truemirror_domain::topics::standing::{Standing, TopicClaims};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
+use super::phase::{Change, CopySighting};
 use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
@@ -26,7 +27,7 @@ use crate::topics::events::{Effect, Effects, Event, Ready, TopicWork};
 
 /// Whether the listed topics are the mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::topics) enum ListedIdentity {
+pub(super) enum ListedIdentity {
     Same,
     /// The topic has failed, or waits for a later round.
     Other,
@@ -35,16 +36,15 @@ pub(in crate::topics) enum ListedIdentity {
 }
 
 impl Topic {
-    /// Takes the source's topic and the history of both logs. False if a step of the topic waits or
-    /// runs.
-    pub(crate) fn on_listed(
+    /// Takes the source's topic and the history of both logs. A running step keeps its history.
+    pub(super) fn on_listed(
         &mut self,
         context: &Context,
         original: &TopicMetadata,
         history: Vec<CommonRecords>,
         effects: &mut Effects,
-    ) -> bool {
-        if !self.ready {
+    ) {
+        if !self.is_ready() {
             self.entry.partitions = count(original);
         }
         // A command can record a topic without its id.
@@ -53,20 +53,19 @@ impl Topic {
         }
         self.missed_at_source = 0;
 
-        if self.busy {
-            if self.outdated {
+        if self.is_busy() {
+            if self.seen.stop {
                 effects.push(Effect::Retry);
             }
-            return false;
+            return;
         }
 
         self.entry.shared = history;
-        self.outdated = context.prepared_for(&self.name) == DesiredState::Stopped;
-        true
+        self.seen.stop = context.prepared_for(&self.name) == DesiredState::Stopped;
     }
 
     /// Compares the ids of the source's topic and of the destination's topic with the known ids.
-    pub(crate) fn identify(
+    pub(super) fn identify(
         &mut self,
         context: &Context,
         original: &TopicMetadata,
@@ -86,7 +85,7 @@ impl Topic {
             // No other step may create, widen or hold the topic. While the old topic exists, its
             // partitions still have owners, which report that they stand still.
             if let Some(copy) = copy
-                && !self.ready
+                && !self.is_ready()
             {
                 self.on_prepared(ready(copy, count(original)), effects);
             }
@@ -101,7 +100,7 @@ impl Topic {
             // truemirror had no right to see the topic for a while, or it accepts the new topic
             // like a process that missed the deletion.
             self.deleted = false;
-            self.ready = false;
+            self.phase.apply(Change::CopyGivenUp);
             self.hold_wanted = false;
             self.entry.gate = TopicGate::Unheld;
         }
@@ -123,7 +122,7 @@ impl Topic {
             self.entry.source_topic_id = found;
         }
 
-        if !self.ready {
+        if !self.is_ready() {
             return ListedIdentity::Same;
         }
         self.identify_destination(context, copy, effects)
@@ -181,23 +180,22 @@ impl Topic {
         let identity = compare_topic_ids(
             self.entry.destination_topic_id,
             listed,
-            self.missed_at_destination,
+            u32::from(self.last_copy == CopySighting::Missing),
         );
 
         match identity {
             TopicIdentity::Same => {
-                self.missed_at_destination = 0;
-                self.replaced_at_destination = false;
+                self.last_copy = CopySighting::Same;
                 return ListedIdentity::Same;
             }
             TopicIdentity::Missed => {
-                self.missed_at_destination = 1;
+                self.last_copy = CopySighting::Missing;
                 effects.push(Effect::Retry);
             }
             // The mirror's coordinator may have recreated the topic, or a lagging broker shows an
             // earlier one.
-            TopicIdentity::Recreated { .. } if !self.replaced_at_destination => {
-                self.replaced_at_destination = true;
+            TopicIdentity::Recreated { .. } if self.last_copy != CopySighting::Replaced => {
+                self.last_copy = CopySighting::Replaced;
                 effects.push(Effect::Retry);
             }
             // An operator may recover the topic before this process notices that it was deleted.
@@ -248,26 +246,25 @@ impl Topic {
             })
     }
 
-    /// Refuses the topic if it belongs to others, or chooses its next step. `reverse_mirror` copies
-    /// the topic in the other direction.
-    pub(crate) fn reconcile(
+    /// Refuses the topic if it belongs to others, or chooses its next step.
+    pub(super) fn reconcile(
         &mut self,
         context: &Arc<Context>,
         partitions: i32,
         copy: Option<&TopicMetadata>,
-        reverse_mirror: Option<Arc<str>>,
+        mut claims: TopicClaims,
         effects: &mut Effects,
     ) {
         let name = &Arc::clone(&self.name);
         let desired = context.prepared_for(name);
 
-        if desired == DesiredState::Stopped && self.ready {
+        if desired == DesiredState::Stopped && self.is_ready() {
             self.follow_added(context);
         }
 
         // A stopped topic only has to be restored. No other mirror can forbid that, and the topic
         // may be mirrored in the other direction already.
-        if self.ready
+        if self.is_ready()
             && context
                 .record(name)
                 .is_some_and(|record| record.is_to_be_given_back())
@@ -277,18 +274,16 @@ impl Topic {
 
         // The way back of a stopped topic is no loop. A start lists the topic again before it
         // compares the logs.
-        let is_stopped = self.outdated && self.ready;
-        let claims = TopicClaims {
-            reverse_mirror: reverse_mirror.filter(|_| !is_stopped),
-            ..context.claims(name, copy.map(|copy| copy.topic_id))
-        };
+        if self.seen.stop && self.is_ready() {
+            claims.reverse_mirror = None;
+        }
         match claims.standing() {
             Standing::Refused(obstacle) => return self.refuse(context, &obstacle, effects),
             Standing::New | Standing::Recorded | Standing::HandedOver(_) => {}
         }
 
         // A paused or stopped topic is not widened or held.
-        if desired != DesiredState::Mirroring && self.ready {
+        if desired != DesiredState::Mirroring && self.is_ready() {
             return;
         }
         self.choose_step(context, desired, partitions, copy, effects);
@@ -310,7 +305,7 @@ impl Topic {
             (TopicAction::Refuse { reason }, _) => {
                 self.put_off(context, &Reason::new(Code::TooManyPartitions, reason))
             }
-            (TopicAction::Nothing, led) if self.ready => {
+            (TopicAction::Nothing, led) if self.is_ready() => {
                 // The mirror's coordinator or an operator may have added partitions.
                 if led.is_some() {
                     self.entry.partitions = partitions;
@@ -358,7 +353,7 @@ impl Topic {
     }
 
     /// Handles a listing of the source that lacks the topic.
-    pub(crate) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
+    pub(super) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
         // A stopped topic must not fail here: the mirror in the other direction may delete it at
         // the source for a moment, to recreate it. A process that starts meanwhile never makes the
         // topic ready, so a finished record counts too.
@@ -366,7 +361,7 @@ impl Topic {
             .record(&self.name)
             .is_some_and(|record| !record.is_unfinished());
         let is_stopped = context.desired(&self.name) == DesiredState::Stopped
-            && (self.ready || is_finished)
+            && (self.is_ready() || is_finished)
             && self.states(context).all(|value| {
                 matches!(
                     value.state,
@@ -398,7 +393,7 @@ impl Topic {
 
     /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only
     /// if the topic does not need the source.
-    pub(crate) fn take_as_listed(
+    pub(super) fn take_as_listed(
         &mut self,
         context: &Context,
         source: Option<&Metadata>,
@@ -406,10 +401,10 @@ impl Topic {
         effects: &mut Effects,
     ) {
         let copy = destination.topics.get(&self.name);
-        let Some(copy) = copy.filter(|copy| !self.busy && copy.error.is_none()) else {
+        let Some(copy) = copy.filter(|copy| !self.is_busy() && copy.error.is_none()) else {
             return;
         };
-        if self.ready {
+        if self.is_ready() {
             return self.follow_widened(context, source.is_some(), copy);
         }
 
@@ -440,7 +435,7 @@ impl Topic {
 
     /// False for a topic that this process has only listed. A topic of its name at the destination
     /// then belongs to the clients there.
-    pub(crate) fn is_begun(&self, context: &Context) -> bool {
+    pub(in crate::topics) fn is_begun(&self, context: &Context) -> bool {
         context.record(&self.name).is_some() || context.partition(&self.name, 0).is_some()
     }
 

@@ -1,8 +1,10 @@
-//! The state of one topic of a mirror. Only this folder changes it: `listing` after a round,
-//! `records` after a change of the state topic, `results` after a step. This file has the
+//! The state of one topic of a mirror. Only [`Topic::on`] changes it, through `listing` after a
+//! round, `records` after a change of the state topic, and `results` after a step. This file has the
 //! transitions that they share. Must not send a request: steps are only queued.
 
+mod event;
 mod listing;
+mod phase;
 mod records;
 mod results;
 
@@ -17,7 +19,8 @@ use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 
-pub(super) use self::listing::ListedIdentity;
+pub(super) use self::event::{FollowUp, TopicEvent};
+use self::phase::{Change, CopySighting, Phase, SeenRecords};
 use super::context::Context;
 use super::events::{Effect, Effects, Event, Ready, TopicWork};
 
@@ -35,31 +38,17 @@ enum Failure {
 pub(super) struct Topic {
     name: Arc<str>,
     entry: TopicEntry,
-    /// Both clusters have the topic with the same partitions, or had it at the last listing.
-    ready: bool,
+    phase: Phase,
+    seen: SeenRecords,
     /// The data path has requested to hold its configs.
     hold_wanted: bool,
-    /// The topic's record showed held configs at the last check.
-    hold_recorded: bool,
-    /// A step of the topic waits or runs.
-    busy: bool,
     /// The mirror begins with this topic: another mirror may want it at the same time.
     new_claim: bool,
     /// Listings of the source in a row that lacked the topic.
     missed_at_source: u32,
-    /// Like `missed_at_source`, for the destination.
-    missed_at_destination: u32,
-    /// The last listing of the destination had another topic of this name. A lagging broker may
-    /// show an earlier one.
-    replaced_at_destination: bool,
-    /// The mirror's coordinator was recreating the topic at the last check.
-    recreating: bool,
-    /// The topic was stopped, and was not listed since its start.
-    outdated: bool,
-    /// The source's listings do not have it any more.
+    /// The topic has failed because the source's listings do not have it any more.
     deleted: bool,
-    /// The state topic has shown a FAILED partition since the topic failed for good.
-    failure_recorded: bool,
+    last_copy: CopySighting,
     /// State epoch of the record by which the topic was last restored. The same record must not
     /// restore it again.
     restored_by: Option<i32>,
@@ -81,18 +70,13 @@ impl Topic {
                 failed_at: Vec::new(),
             },
 
-            ready: false,
+            phase: Phase::Listed,
+            seen: SeenRecords::default(),
             hold_wanted: false,
-            hold_recorded: false,
-            busy: false,
             new_claim: false,
             missed_at_source: 0,
-            missed_at_destination: 0,
-            replaced_at_destination: false,
-            recreating: false,
-            outdated: false,
             deleted: false,
-            failure_recorded: false,
+            last_copy: CopySighting::Same,
             restored_by: None,
             logged: None,
         }
@@ -107,7 +91,9 @@ impl Topic {
         topic.entry.destination_topic_id = record.destination_topic_id;
         // A topic that failed for good is not begun anew, whatever topic has its name at the
         // destination by now.
-        topic.ready = failed > 0 && !record.destination_topic_id.is_zero();
+        if failed > 0 && !record.destination_topic_id.is_zero() {
+            topic.phase = Phase::Ready;
+        }
         topic
     }
 
@@ -116,15 +102,20 @@ impl Topic {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.ready
+        matches!(self.phase, Phase::Ready | Phase::Working)
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.busy
+        matches!(self.phase, Phase::Preparing | Phase::Working)
+    }
+
+    /// True until an owner has compared both logs, or the data path has requested the hold.
+    pub(super) fn awaits_comparison(&self) -> bool {
+        !self.hold_wanted && !self.is_held()
     }
 
     pub(super) fn is_outdated(&self) -> bool {
-        self.outdated
+        self.seen.stop
     }
 
     pub(super) fn may_be_at_source(&self) -> bool {
@@ -152,26 +143,26 @@ impl Topic {
             value.state == PartitionState::Mirroring
                 && value.previous_state != PartitionState::Paused
         };
-        self.ready && self.states(context).all(is_equal)
+        self.is_ready() && self.states(context).all(is_equal)
     }
 
     /// Queues a step. No other step of the topic may wait or run.
     fn queue(&mut self, work: TopicWork, effects: &mut Effects) {
-        self.busy = true;
+        self.phase.apply(Change::StepQueued);
         effects.push(Effect::Queue(Arc::clone(&self.name), work));
     }
 
     /// Takes the destination topic, and holds it if the data path waits for that.
     fn on_prepared(&mut self, ready: Ready, effects: &mut Effects) {
-        self.busy = false;
+        self.phase.apply(Change::StepEnded);
         if self.failed_for_good() {
             return;
         }
 
         self.entry.destination_topic_id = ready.destination_topic_id;
         self.entry.partitions = ready.partitions;
-        if !self.ready {
-            self.ready = true;
+        if !self.is_ready() {
+            self.phase.apply(Change::CopyAccepted);
             self.entry.gate = TopicGate::Unheld;
         }
         self.logged = None;
@@ -187,14 +178,13 @@ impl Topic {
         self.entry.destination_topic_id = topic_id;
         self.entry.gate = TopicGate::Unheld;
         self.entry.shared = Vec::new();
-        self.ready = true;
-        self.recreating = false;
-        self.replaced_at_destination = false;
-        self.missed_at_destination = 0;
+        self.phase.apply(Change::CopyAccepted);
+        self.seen.recreation = false;
+        self.last_copy = CopySighting::Same;
         self.logged = None;
         self.hold_wanted = true;
 
-        if context.desired(&self.name) == DesiredState::Mirroring && !self.busy {
+        if context.desired(&self.name) == DesiredState::Mirroring && !self.is_busy() {
             self.queue(TopicWork::Hold, effects);
         }
     }
@@ -218,14 +208,14 @@ impl Topic {
     /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew
     /// and requests the hold again.
     fn put_off(&mut self, context: &Context, reason: &Reason) {
-        self.ready = false;
+        self.phase.apply(Change::CopyGivenUp);
         self.hold_wanted = false;
         self.fail_if_wanted(context, reason, Failure::Temporary);
     }
 
     /// Fails the topic because the source is another cluster. The log has the reason already, once
     /// for all topics.
-    pub(super) fn halt(&mut self, context: &Context, reason: &Reason) {
+    fn halt(&mut self, context: &Context, reason: &Reason) {
         self.logged = Some(reason_text::encode(reason));
         self.fail(context, reason, Failure::Permanent);
     }

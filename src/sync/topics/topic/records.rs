@@ -7,6 +7,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, Raise, TopicValue};
 use truemirror_domain::topics::desired::TopicGate;
 
 use super::Topic;
+use super::phase::{CopySighting, Phase};
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, TopicWork};
 use crate::topics::reasons;
@@ -14,7 +15,7 @@ use crate::topics::reasons;
 impl Topic {
     /// True if the topic failed permanently, and may begin again. Usually an operator has recovered
     /// it.
-    pub(crate) fn check_recovery(&mut self, context: &Context) -> bool {
+    pub(super) fn check_recovery(&mut self, context: &Context) -> bool {
         if !self.failed_for_good() {
             return false;
         }
@@ -29,40 +30,42 @@ impl Topic {
             .iter()
             .any(|value| value.state == PartitionState::Failed)
         {
-            self.failure_recorded = true;
+            self.seen.failure = true;
             return false;
         }
 
         // A recovery counts only if the state topic had the failure before. If the operator is
         // quick, this process sees both at once.
         let mut states = (0..).zip(&states);
-        self.failure_recorded || states.any(|(index, value)| self.entry.is_recovered(index, value))
+        self.seen.failure || states.any(|(index, value)| self.entry.is_recovered(index, value))
     }
 
     /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if
     /// the topic got the mark.
-    pub(crate) fn follow_start(&mut self, record: &TopicValue, effects: &mut Effects) -> bool {
+    pub(super) fn follow_start(&mut self, record: &TopicValue, effects: &mut Effects) -> bool {
         if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
-            return !std::mem::replace(&mut self.outdated, true);
+            return !std::mem::replace(&mut self.seen.stop, true);
         }
-        if self.outdated && !self.failed_for_good() {
+        if self.seen.stop && !self.failed_for_good() {
             effects.push(Effect::Retry);
         }
         false
     }
 
     /// True if the mirror's coordinator has recreated the topic. Takes the new topic then.
-    pub(crate) fn follow_recreation(
+    pub(super) fn follow_recreation(
         &mut self,
         context: &Context,
         record: &TopicValue,
         effects: &mut Effects,
     ) -> bool {
         if record.recreating.is_some() {
-            self.recreating = true;
-            self.missed_at_destination = 0;
-        } else if self.recreating && !self.busy {
-            self.recreating = false;
+            self.seen.recreation = true;
+            if self.last_copy == CopySighting::Missing {
+                self.last_copy = CopySighting::Same;
+            }
+        } else if self.seen.recreation && !self.is_busy() {
+            self.seen.recreation = false;
             if record.destination_topic_id != self.entry.destination_topic_id {
                 self.on_renewed(context, record.destination_topic_id, effects);
                 return true;
@@ -71,29 +74,29 @@ impl Topic {
         false
     }
 
-    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise this
-    /// process would append under the topic's own configs after a start, and would not hold them as
-    /// the next coordinator. A failure ends too: the source may have a new topic at the next start,
-    /// and a listing finds a cause that has stayed. True if the gate has changed.
-    pub(crate) fn follow_restore(&mut self, record: &TopicValue) -> bool {
+    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise, after the
+    /// next start, this process would copy records without the held configs. A permanent failure
+    /// ends too, because the source may have a new topic by then; if its cause has stayed, the next
+    /// listing finds it again. True if the gate has changed.
+    pub(super) fn follow_restore(&mut self, record: &TopicValue) -> bool {
         // Only a change counts: the read model can still show the record from before a new hold.
-        let was_recorded = std::mem::replace(&mut self.hold_recorded, !record.was_with_clients());
+        let was_recorded = std::mem::replace(&mut self.seen.hold, !record.was_with_clients());
         let is_restored =
-            was_recorded && !self.hold_recorded && (self.is_held() || self.failed_for_good());
+            was_recorded && !self.seen.hold && (self.is_held() || self.failed_for_good());
         if is_restored {
             self.hold_wanted = false;
-            self.failure_recorded = false;
+            self.seen.failure = false;
             self.entry.gate = TopicGate::Unheld;
         }
         is_restored
     }
 
     /// Queues a recreation if one has begun, or if a partition differs from its source.
-    pub(crate) fn recreate_if_diverged<'s>(
+    pub(super) fn recreate_if_diverged(
         &mut self,
         context: &Context,
         is_recreating: bool,
-        mut states: impl Iterator<Item = &'s PartitionValue>,
+        diverged: Vec<&PartitionValue>,
         effects: &mut Effects,
     ) {
         let name = &self.name;
@@ -117,19 +120,19 @@ impl Topic {
             // has lost the topic.
             is_recreating && context.desired(name) != DesiredState::Mirroring
         } else {
-            is_recreating || states.any(is_due)
+            is_recreating || diverged.into_iter().any(is_due)
         };
 
-        if !self.busy && has_work {
+        if !self.is_busy() && has_work {
             self.queue(TopicWork::Recreate, effects);
         }
     }
 
     /// Holds the topic as soon as the owner of one of its partitions has compared both logs.
-    pub(crate) fn hold_if_adopted<'s, I: Iterator<Item = &'s PartitionValue>>(
+    pub(super) fn hold_if_adopted(
         &mut self,
         context: &Context,
-        states: impl FnOnce() -> I,
+        states: Vec<&PartitionValue>,
         effects: &mut Effects,
     ) {
         // A stopped partition was compared with an earlier topic, and so may be a partition that
@@ -139,7 +142,7 @@ impl Topic {
                 && !value.has_failed_for_good()
                 && (value.adopted_below >= 0 || value.state == PartitionState::Mirroring)
         };
-        if !self.hold_wanted && !self.is_held() && states().any(is_adopted) {
+        if states.into_iter().any(is_adopted) {
             let is_deleted = false;
             self.want_hold(context, is_deleted, effects);
         }
@@ -147,7 +150,7 @@ impl Topic {
 
     /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror
     /// `is_deleted`.
-    pub(crate) fn want_hold(&mut self, context: &Context, is_deleted: bool, effects: &mut Effects) {
+    pub(super) fn want_hold(&mut self, context: &Context, is_deleted: bool, effects: &mut Effects) {
         self.hold_wanted = true;
         // The last records of a stop are copied until all partitions are STOPPED.
         let is_stopping = || {
@@ -160,14 +163,14 @@ impl Topic {
         let is_copied =
             context.prepared_for(&self.name) == DesiredState::Mirroring || is_stopping();
         let is_wanted = !is_deleted && is_copied && !context.is_recreating(&self.name);
-        if is_wanted && self.ready && !self.busy && !self.failed_for_good() {
+        if is_wanted && self.phase == Phase::Ready && !self.failed_for_good() {
             self.queue(TopicWork::Hold, effects);
         }
     }
 
     /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every
     /// topic was listed once.
-    pub(crate) fn restore_if_stopped(
+    pub(super) fn restore_if_stopped(
         &mut self,
         context: &Context,
         record: &TopicValue,
@@ -175,14 +178,14 @@ impl Topic {
         effects: &mut Effects,
     ) {
         if !record.is_to_be_given_back()
-            || self.busy
+            || self.is_busy()
             || record.leader_epochs.raise == Raise::Due
             || self.restored_by == Some(record.state_epoch)
         {
             return;
         }
 
-        let is_stopped = if self.ready {
+        let is_stopped = if self.is_ready() {
             self.is_stopped(context)
         } else {
             // The mirror has only recorded that it will create the topic.

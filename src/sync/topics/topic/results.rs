@@ -10,6 +10,7 @@ use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
 use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_wire::reason_text;
 
+use super::phase::Change;
 use super::{Failure, Topic};
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, Event, StepResult, TopicWork};
@@ -22,19 +23,19 @@ const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 impl Topic {
     /// Marks the topic as new if this step can write its first record: another mirror may begin
     /// with it at the same time.
-    pub(crate) fn step_started(&mut self, context: &Context, work: &TopicWork) {
+    pub(super) fn step_started(&mut self, context: &Context, work: &TopicWork) {
         let claims = matches!(work, TopicWork::Prepare { .. } | TopicWork::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();
     }
 
     /// Takes the result of a step. The reconciler itself retries a restore or a recreation.
-    pub(crate) fn step_ended(
+    pub(super) fn step_ended(
         &mut self,
         context: &Arc<Context>,
         result: StepResult,
         effects: &mut Effects,
     ) {
-        self.busy = false;
+        self.phase.apply(Change::StepEnded);
 
         match result {
             StepResult::Prepared { .. } | StepResult::Held(_) if self.failed_for_good() => {}
@@ -46,7 +47,7 @@ impl Topic {
                 partitions,
                 result: Err(StepError::Refused(reason)),
                 ..
-            } if self.ready => {
+            } if self.is_ready() => {
                 effects.push(Effect::Retry);
                 self.log_failure(context, &reason, Failure::Temporary);
                 let partitions = self.entry.partitions..partitions;
@@ -103,7 +104,7 @@ impl Topic {
             // The record was written, but this process has not read it yet.
             self.queue(TopicWork::Hold, effects);
         } else if self.new_claim && context.states.model().mirrors().len() > 1 {
-            self.busy = true;
+            self.phase.apply(Change::StepQueued);
             let name = Arc::clone(&self.name);
             effects.push(Effect::run(async move {
                 sleep(CLAIM_PAUSE).await;
@@ -115,8 +116,8 @@ impl Topic {
     }
 
     /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
-    pub(crate) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
-        self.busy = false;
+    pub(super) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
+        self.phase.apply(Change::StepEnded);
         if self.failed_for_good() {
             return;
         }
