@@ -343,11 +343,6 @@ impl MirrorView<'_> {
         }
         verdict.partitions = self.count_partitions(&verdict.topics);
 
-        // The owners measure the age of a copy only up to the source's high watermark.
-        if self.source.listing.is_unknown() && findings.iter().any(|one| one.is(Code::Unreplicated))
-        {
-            return Some(Loss::unknown(Unknown::SourceSilent));
-        }
         let loss = self.loss(&moving, &logs).await;
         Some(
             [left_out, missing_beginning, Some(loss)]

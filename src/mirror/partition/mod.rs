@@ -99,6 +99,8 @@ pub(crate) struct Partition {
     /// `None` until this owner has seen the copy reach a last stable offset of the source.
     up_to_date: UpToDate<Option<Instant>>,
     completeness: Completeness<Instant>,
+    /// The source has acknowledged records above its high watermark, which no fetch shows.
+    has_unreplicated_source: bool,
     progress: Progress<Instant>,
     /// From the beginning of a stop to the next start.
     stop_account: Option<Box<StopAccount>>,
@@ -160,6 +162,7 @@ impl Partition {
             owned_since: Instant::now(),
             up_to_date: UpToDate::new(None),
             completeness: Completeness::default(),
+            has_unreplicated_source: false,
             progress: Progress::new(Instant::now()),
             stop_account: None,
             gap: Gap::default(),
@@ -546,7 +549,19 @@ impl Partition {
     /// The time since the destination last had everything that the source had. `None` until this
     /// owner has seen such a moment: its own start says nothing about older records.
     pub(crate) fn known_lag(&self, now: Instant) -> Option<Duration> {
-        Some(now.saturating_duration_since(self.up_to_date.at()?))
+        let since = self
+            .up_to_date
+            .at()
+            .filter(|_| !self.has_unreplicated_source)?;
+        Some(now.saturating_duration_since(since))
+    }
+
+    /// A failover ends the note. So only its end while the source is reachable proves that the
+    /// records were replicated.
+    pub(crate) const fn follow_unreplicated(&mut self, is_noted: bool, is_source_reachable: bool) {
+        if is_noted || is_source_reachable {
+            self.has_unreplicated_source = is_noted;
+        }
     }
 
     /// The part of the lag that this owner has seen.
@@ -587,7 +602,7 @@ impl Partition {
     /// The time since the copy was last seen to have every offset of the source.
     fn age(&mut self, now: Instant) -> Option<Duration> {
         // A repair can delete the whole copy before this partition begins anew.
-        if self.recorded().value().has_failed_for_good() {
+        if self.recorded().value().has_failed_for_good() || self.has_unreplicated_source {
             return None;
         }
 

@@ -7,12 +7,14 @@ mod resting;
 mod standstill;
 mod unfetched;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::info;
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
 use truemirror_domain::topics::desired::TopicGate;
@@ -71,7 +73,16 @@ pub(super) fn report_pause(partitions: &Partitions) -> Duration {
 
 /// Updates the lag of each partition, and the gauges.
 pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
+    let noted = cx.parts.states.model().differences(&cx.name).into_keys();
+    let unreplicated: BTreeSet<_> = noted
+        .filter(|subject| subject.kind == DifferenceKind::Unreplicated)
+        .filter_map(|subject| subject.topic)
+        .collect();
+    let is_source_reachable = cx.parts.source_contact.view().reachable;
+
     for partition in partitions.iter_mut() {
+        let is_noted = unreplicated.contains(&partition.name().topic);
+        partition.follow_unreplicated(is_noted, is_source_reachable);
         partition.update_lag(now, long_poll(cx));
         let metrics = partition.metrics();
         // An unknown lag lies above every threshold of an alert.

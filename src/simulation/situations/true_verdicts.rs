@@ -82,6 +82,16 @@ fn records_above_the_high_watermark_count_as_loss_and_hold_offsets_back() {
                 .contains("acknowledged records of topic invoices"),
             "{failover:?}"
         );
+
+        let result = stage
+            .run(WEST, "failover --to west --yes --json")
+            .await
+            .stdout;
+        let result: serde_json::Value = serde_json::from_str(&result).unwrap();
+        assert!(
+            result["loss"].get("most_seconds").unwrap().is_null(),
+            "{result}"
+        );
     });
 }
 
