@@ -46,7 +46,7 @@ struct Running {
     origin: StartTrigger,
 }
 
-/// What has started a mirror. It decides what an error in the configuration of the mirror ends.
+/// The cause of the start of a mirror. It decides what an error in the configuration of the mirror ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StartTrigger {
     /// The error ends the process.

@@ -1,4 +1,4 @@
-//! What the parts of the process show of themselves: readiness, status, and gauges that are
+//! The view of the parts of the process: readiness, status, and gauges that are
 //! computed at each request. Must not change anything but gauges.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -29,7 +29,7 @@ struct Inner {
     tasks: TaskTracker,
 }
 
-/// What happens to one request to the state topic.
+/// The fate of one request to the state topic.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestFate {
     pub delay: Duration,

@@ -556,6 +556,15 @@ impl ReadModel {
         picked.unwrap_or_default()
     }
 
+    /// The topics of a mirror that are mirrored or paused.
+    #[doc(hidden)]
+    pub fn unstopped_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let topics = self.pick_topics(mirror, |topic| {
+            (topic.desired != DesiredState::Stopped).then_some(())
+        });
+        topics.into_keys().collect()
+    }
+
     /// True if the mirror has topics, and all of them are stopped.
     #[doc(hidden)]
     pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
@@ -589,7 +598,7 @@ impl ReadModel {
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
-    /// What this state topic says about the standing of a topic. The caller adds the facts that it
+    /// The claims that this state topic records for a topic. The caller adds the facts that it
     /// has from elsewhere.
     #[doc(hidden)]
     pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {

@@ -5,6 +5,7 @@
 pub mod application_signs;
 pub mod epochs;
 pub mod forecast;
+mod left_records;
 pub mod listing;
 pub mod removals;
 pub mod source_watch;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::state::DesiredState;
 
 use crate::verdict::{Finding, Severity};
 use crate::view::MirrorView;
@@ -21,10 +20,7 @@ impl MirrorView<'_> {
             return Vec::new();
         }
 
-        let mirrored = self.states.pick_topics(self.mirror, |topic| {
-            (topic.desired != DesiredState::Stopped).then_some(())
-        });
-        let mirrored: BTreeSet<_> = mirrored.into_keys().collect();
+        let mirrored = self.states.unstopped_topics(self.mirror);
 
         // A stop that has left no record at the source has brought all results too.
         let mut incomplete: BTreeSet<_> = self.unsettled_results().into_keys().collect();

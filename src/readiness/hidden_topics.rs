@@ -9,7 +9,6 @@ use truemirror_config::Scope;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility};
 use truemirror_kafka::cluster::tools::PREFIXED;
 
@@ -89,9 +88,7 @@ impl MirrorView<'_> {
         let mut names = named_topics(selector.filter());
 
         if self.source.listing.is_known() {
-            let mut records = self.states.topics(self.mirror);
-            records.retain(|_, record| record.desired != DesiredState::Stopped);
-            names.extend(records.into_keys());
+            names.extend(self.states.unstopped_topics(self.mirror));
             names.retain(|name| self.source.lacks_topic(name));
         } else {
             names.retain(|name| self.leads() && self.destination.lacks_topic(name));

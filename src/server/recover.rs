@@ -54,10 +54,15 @@ impl MirrorService {
             .collect();
 
         let mut outcomes: BTreeMap<Arc<str>, Result<(), CallError>> = BTreeMap::new();
+        let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
         for topic in request.topics {
             let name = topic.topic_name;
+            if let Some(remark) = self.task_of(&mirror, &name) {
+                remarks.insert(Arc::clone(&name), remark);
+            }
+
             let is_known = model.topic(&mirror, &name).is_some()
-                || self.task_of(&mirror, &name).is_some()
+                || remarks.contains_key(&name)
                 || failed.iter().any(|(key, _)| key.partition.topic == name);
             let outcome = if is_known {
                 Ok(())
@@ -70,12 +75,6 @@ impl MirrorService {
 
         // For a topic without a partition to retry, the response says what the request
         // acknowledges.
-        let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
-        for topic in outcomes.keys() {
-            if let Some(remark) = self.task_of(&mirror, topic) {
-                remarks.insert(Arc::clone(topic), remark);
-            }
-        }
         let with_task: BTreeSet<_> = remarks.keys().cloned().collect();
         for (key, _) in &failed {
             remarks.remove(&key.partition.topic);

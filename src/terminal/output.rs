@@ -1,6 +1,7 @@
 //! Tables, JSON and lists of names, as the commands print them. Must not print.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -39,8 +40,9 @@ pub fn to_json(document: &impl Serialize) -> String {
 }
 
 /// "1 topic", "2 topics".
-pub fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+pub fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    let ending = if count == N::from(1) { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }
 
 /// For each key, the first row and the other rows, in the order of the first rows.

@@ -117,28 +117,9 @@ pub(crate) fn encode(
     key: &NoteKey,
     note: Option<&Note>,
 ) -> Result<(Bytes, Option<Bytes>), EncodeError> {
-    let numbers = note.and_then(pack);
-    let as_type_10 = StateRecord {
-        key: StateKey::Group {
-            mirror: Arc::clone(&key.mirror),
-            key: GroupKey::Inherited {
-                topic: Arc::clone(&key.topic),
-            },
-        },
-        value: numbers.map(|numbers| StateValue::Group(GroupValue::Inherited(numbers))),
-    };
-
-    let (key_bytes, numbers_bytes) = state_record::encode(&as_type_10)?;
-    let value_bytes = match note {
-        Some(Note::Stop(stop)) => Some(encode_fields(&StopFields::of(stop))?),
-        Some(Note::Selection(selection)) => {
-            let SelectionNote { include, exclude } = selection.clone();
-            Some(encode_fields(&SelectionFields { include, exclude })?)
-        }
-        Some(Note::Differences(noted)) => Some(encode_fields(&DifferencesFields::of(noted))?),
-        _ => numbers_bytes,
-    };
-    Ok((with_type(&key_bytes, type_id_of(key.kind)), value_bytes))
+    let (key_bytes, _) = state_record::encode(&as_type_10(key, None))?;
+    let value = note.map(|note| encode_value(key, note)).transpose()?;
+    Ok((with_type(&key_bytes, type_id_of(key.kind)), value.flatten()))
 }
 
 pub(crate) fn decode(
@@ -149,44 +130,69 @@ pub(crate) fn decode(
     let kind = KINDS.into_iter().find(|kind| type_id_of(*kind) == type_id);
     let kind = kind.ok_or(StateRecordError::UnknownType(type_id))?;
 
-    let (own_value, numbers_value) = match kind {
-        NoteKind::Stop | NoteKind::Selection | NoteKind::Differences => (value, None),
-        _ => (None, value),
-    };
-
-    let as_type_10 = state_record::decode(Some(&with_type(key, INHERITED)), numbers_value)?;
+    let key_of_type_10 = with_type(key, INHERITED);
     let StateKey::Group {
         mirror,
         key: GroupKey::Inherited { topic },
-    } = as_type_10.key
+    } = state_record::decode(Some(&key_of_type_10), None)?.key
     else {
         return Err(StateRecordError::UnknownType(type_id));
     };
 
-    let note = match (own_value, as_type_10.value) {
-        (Some(value), _) if kind == NoteKind::Selection => {
-            let SelectionFields { include, exclude } = decode_fields(type_id, value)?;
-            Some(Note::Selection(SelectionNote { include, exclude }))
+    let note = value
+        .map(|value| decode_value(kind, &key_of_type_10, value))
+        .transpose()?;
+    Ok((kind.of(&mirror, &topic), note.flatten()))
+}
+
+fn as_type_10(key: &NoteKey, numbers: Option<Numbers>) -> StateRecord {
+    StateRecord {
+        key: StateKey::Group {
+            mirror: Arc::clone(&key.mirror),
+            key: GroupKey::Inherited {
+                topic: Arc::clone(&key.topic),
+            },
+        },
+        value: numbers.map(|numbers| StateValue::Group(GroupValue::Inherited(numbers))),
+    }
+}
+
+fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError> {
+    match note {
+        Note::Stop(stop) => encode_fields(&StopFields::of(stop)).map(Some),
+        Note::Selection(selection) => {
+            let SelectionNote { include, exclude } = selection.clone();
+            encode_fields(&SelectionFields { include, exclude }).map(Some)
         }
-        (Some(value), _) if kind == NoteKind::Differences => {
-            let fields: DifferencesFields = decode_fields(type_id, value)?;
-            Some(Note::Differences(fields.into_note()))
-        }
-        (Some(value), _) => {
+        Note::Differences(noted) => encode_fields(&DifferencesFields::of(noted)).map(Some),
+        _ => state_record::encode(&as_type_10(key, pack(note))).map(|(_, value)| value),
+    }
+}
+
+fn decode_value(
+    kind: NoteKind,
+    key_of_type_10: &Bytes,
+    value: &Bytes,
+) -> Result<Option<Note>, StateRecordError> {
+    let type_id = type_id_of(kind);
+    Ok(match kind {
+        NoteKind::Stop => {
             let fields: StopFields = decode_fields(type_id, value)?;
             Some(Note::Stop(fields.into_note()))
         }
-        (None, Some(StateValue::Group(GroupValue::Inherited(numbers)))) => unpack(kind, numbers),
-        _ => None,
-    };
-    Ok((
-        NoteKey {
-            kind,
-            mirror,
-            topic,
+        NoteKind::Selection => {
+            let SelectionFields { include, exclude } = decode_fields(type_id, value)?;
+            Some(Note::Selection(SelectionNote { include, exclude }))
+        }
+        NoteKind::Differences => {
+            let fields: DifferencesFields = decode_fields(type_id, value)?;
+            Some(Note::Differences(fields.into_note()))
+        }
+        _ => match state_record::decode(Some(key_of_type_10), Some(value))?.value {
+            Some(StateValue::Group(GroupValue::Inherited(numbers))) => unpack(kind, numbers),
+            _ => None,
         },
-        note,
-    ))
+    })
 }
 
 /// The same key with another record type.

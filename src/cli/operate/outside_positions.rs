@@ -73,6 +73,8 @@ pub(super) struct Positions {
 
 #[derive(Debug, Serialize)]
 struct SeenPosition {
+    #[serde(skip)]
+    position: OutsidePosition,
     code: &'static str,
     sign: String,
     text: &'static str,
@@ -82,6 +84,7 @@ struct SeenPosition {
 impl SeenPosition {
     const fn new(position: OutsidePosition, sign: String) -> Self {
         Self {
+            position,
             code: position.name(),
             sign,
             text: harm(position),
@@ -99,7 +102,7 @@ impl Positions {
                 "WARNING: {} (seen: {})\n  {}",
                 seen.text, seen.sign, seen.remedy
             ));
-            if seen.code == OutsidePosition::ConnectOffsets.name() {
+            if seen.position == OutsidePosition::ConnectOffsets {
                 lines.push(ends_line(copy_ends));
             }
         }

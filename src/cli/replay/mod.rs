@@ -170,7 +170,21 @@ async fn add_jobs<'c>(
         }
     }
 
+    // Only the selected rescue topics and their siblings are read, each of them once.
+    let selected = rescue_topics
+        .iter()
+        .filter(|rescue| selected_by(selection, rescue).is_some());
+    let topics: BTreeSet<_> = selected
+        .map(|rescue| (&rescue.topic, rescue.side))
+        .collect();
+    let mut states = Vec::new();
     for rescue in &rescue_topics {
+        if topics.contains(&(&rescue.topic, rescue.side)) {
+            states.push((rescue, handled(rescue, clusters, &journal).await?));
+        }
+    }
+
+    for &(rescue, handled) in &states {
         let place = &rescue.place;
         let Some(selected_by) = selected_by(selection, rescue) else {
             continue;
@@ -181,9 +195,9 @@ async fn add_jobs<'c>(
 
         let mut siblings = Vec::new();
         let mut unfinished_siblings = Vec::new();
-        for other in rescue_topics
+        for (other, state) in states
             .iter()
-            .filter(|other| are_siblings(rescue, other))
+            .filter(|(other, _)| are_siblings(rescue, other))
         {
             let replays_it =
                 |job: &Job<'_>| job.replay.is_ok() && job.rescue.place.is_same(&other.place);
@@ -191,12 +205,11 @@ async fn add_jobs<'c>(
                 place: other.place.clone(),
                 goes_first: jobs.iter().any(replays_it),
             });
-            if handled(other, clusters, &journal).await? == Handled::NotYet {
+            if *state == Handled::NotYet {
                 unfinished_siblings.push(other.place.clone());
             }
         }
 
-        let handled = handled(rescue, clusters, &journal).await?;
         let route = match left_out(&rescue.topic, selected_by, handled) {
             Some(cause) => Err(Ending::LeftOut(cause)),
             None => clusters

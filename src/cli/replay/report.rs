@@ -9,7 +9,7 @@ use truemirror_domain::gate::Destruction;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::topics::applications::application_of;
 use truemirror_rescue::replay::{Outcome, Place, RacedKey};
-use truemirror_terminal::output::to_json;
+use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
 
@@ -104,7 +104,7 @@ impl Row {
             warnings.push(format!(
                 "{topic} begins behind the old offsets of {}. If it has had them before, consumers \
                  get them twice.",
-                records(outcome.not_compared)
+                counted(outcome.not_compared, "record")
             ));
         }
         for doubt in &outcome.accepted_doubts {
@@ -119,12 +119,16 @@ impl Row {
         let outcome = &self.outcome;
         let mut lines = Vec::new();
         if outcome.done_before > 0 {
-            let count = records(outcome.done_before.unsigned_abs());
+            let count = counted(outcome.done_before.unsigned_abs(), "record");
             lines.push(format!("earlier calls have dealt with {count}"));
         }
 
         let active = self.active.as_deref().unwrap_or_default();
-        let sent = format!("{} to {} at {active}", records(outcome.sent), self.topic);
+        let sent = format!(
+            "{} to {} at {active}",
+            counted(outcome.sent, "record"),
+            self.topic
+        );
         match &self.ending {
             Ending::WouldReplay => lines.push(format!("would send {sent}")),
             Ending::Replayed => lines.push(format!("sent {sent}")),
@@ -142,7 +146,7 @@ impl Row {
             (outcome.superseded, &kept_keys),
         ] {
             if count > 0 {
-                lines.push(format!("left out {}: {cause}", records(count)));
+                lines.push(format!("left out {}: {cause}", counted(count, "record")));
             }
         }
         lines.extend(outcome.first_superseded.iter().map(|record| {
@@ -179,10 +183,6 @@ pub(super) fn raced_line(raced: &RacedKey) -> String {
          more",
         raced.key, raced.offset, raced.partition
     )
-}
-
-fn records(count: u64) -> String {
-    format!("{count} record{}", if count == 1 { "" } else { "s" })
 }
 
 pub(super) fn warnings(rows: &[Row]) -> Vec<String> {

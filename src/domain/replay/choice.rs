@@ -14,7 +14,7 @@ pub enum SelectedBy {
     OwnName,
 }
 
-/// What has been done about a rescue topic.
+/// The state of a rescue topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
     NotYet,

@@ -71,9 +71,7 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn note_beginning(&mut self, mirror: &Arc<str>, start: Start, beginning: Beginning) {
         let began = NoteKind::Began.of_mirror(mirror);
-        // Nothing would remove the notes of a mirror that has no record.
-        let is_recorded = self.mirror(mirror).is_some_and(|record| !record.deleting);
-        if !is_recorded || self.note(&began) == Some(&Note::Began(start)) {
+        if !self.may_have_notes(mirror) || self.note(&began) == Some(&Note::Began(start)) {
             return;
         }
 
@@ -98,9 +96,13 @@ impl Draft<'_> {
         }
     }
 
+    /// Nothing would remove the notes of a mirror that has no record.
+    fn may_have_notes(&self, mirror: &Arc<str>) -> bool {
+        self.mirror(mirror).is_some_and(|record| !record.deleting)
+    }
+
     fn set_note_of_mirror(&mut self, mirror: &Arc<str>, note: Note) {
-        // Nothing would remove the notes of a mirror that has no record.
-        if self.mirror(mirror).is_some_and(|record| !record.deleting) {
+        if self.may_have_notes(mirror) {
             self.set_note(mirror, &Arc::default(), note);
         }
     }

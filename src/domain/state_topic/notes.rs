@@ -26,7 +26,7 @@ pub enum Note {
     Ended,
     /// The ends of the source when the copy began. The note goes when the copy has reached them.
     FirstEnds(OffsetsByPartition),
-    /// The ends of the destination after the last recreation or truncation.
+    /// The ends of the destination after the last truncation. A recreation stores none.
     Repaired(OffsetsByPartition),
     /// A recreation or a truncation may remove records that only the destination has.
     RepairAllowed(Permit),
@@ -112,6 +112,10 @@ impl Note {
             Self::FirstEnds(ends) | Self::Repaired(ends) => Some(ends),
             _ => None,
         }
+    }
+
+    pub fn is_of_recreation(&self) -> bool {
+        matches!(self, Self::Repaired(ends) if ends.is_empty())
     }
 
     pub const fn late_start(&self) -> Option<&LateStart> {

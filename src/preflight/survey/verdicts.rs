@@ -62,17 +62,12 @@ async fn of_mirror(
     let states = here
         .and_then(|(states, _)| states.into_value())
         .unwrap_or_default();
+    let clusters = BySide {
+        source: &source,
+        destination: &destination,
+    };
     let upstream = Upstream::default();
-    let pairing = Pairing::of(
-        config,
-        mirror,
-        BySide {
-            source: &source,
-            destination: &destination,
-        },
-        &states,
-        &upstream,
-    );
+    let pairing = Pairing::of(config, mirror, clusters, &states, &upstream);
     if let Some((states, listing)) = there {
         if let Seen::Is(states) = states {
             upstream.set(topic, &states);
@@ -85,10 +80,7 @@ async fn of_mirror(
     let mut verdicts = Inspector::new(
         config,
         mirror,
-        BySide {
-            source: &source,
-            destination: &destination,
-        },
+        clusters,
         &states,
         &upstream,
         pairing.map(Arc::new),

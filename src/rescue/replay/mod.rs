@@ -52,7 +52,7 @@ pub struct Sibling {
     pub goes_first: bool,
 }
 
-/// What a replay does about the [doubts](Doubt) of a compacted topic.
+/// The reaction of a replay to the [doubts](Doubt) of a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDoubt {
     Refuse,

@@ -44,7 +44,7 @@ impl KeyWatch<'_> {
     }
 }
 
-/// What becomes of a rescued record.
+/// The decision about a rescued record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     AlreadyThere,

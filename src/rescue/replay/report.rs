@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde::Serialize;
 use truemirror_domain::replay::doubts::Doubt;
 
-/// What a replay has done, or would do. An error leaves it at the point of the error.
+/// The result of a replay or of its preview. An error leaves it at the point of the error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Outcome {
     /// The records that earlier calls have sent or left out.

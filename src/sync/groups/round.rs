@@ -1,6 +1,7 @@
 //! One round of the copy of commits: reads both clusters, has the commits chosen, and writes them
 //! behind their records. Must not repeat a round that has failed.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::state_topic::group_records::{
     GroupKey, OffsetsByPartition, all_commits, commits_key,
 };
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
@@ -480,9 +480,7 @@ impl OffsetCopy {
 
         let copied: HashSet<_> = copies.keys().collect();
         let model = self.context.states.model();
-        let mirrored = model.pick_topics(&self.context.mirror, |topic| {
-            (topic.desired != DesiredState::Stopped).then_some(())
-        });
+        let mirrored = LazyCell::new(|| model.unstopped_topics(&self.context.mirror));
 
         let mut at_source = OffsetsByGroup::new();
         for (broker, response) in responses {
@@ -512,7 +510,7 @@ impl OffsetCopy {
                 let is_new = offsets.is_empty();
                 offsets.retain(|name, _| {
                     let is_copied = copied.contains(name);
-                    stats.has_uncopied_commits |= !is_copied && mirrored.contains_key(&name.topic);
+                    stats.has_uncopied_commits |= !is_copied && mirrored.contains(&name.topic);
                     is_copied
                 });
                 let reads_copied_topics = !offsets.is_empty();

@@ -11,7 +11,6 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::release::missing_signs;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
@@ -34,7 +33,7 @@ use super::describe::{at_destination, at_source, count, destination_configs, sou
 use super::expired::{Moment, note_expired};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::{note_first_ends, note_late_start};
-use super::step_error::{NO_REPLICATION_FACTOR, StepError, describe_refused, refused};
+use super::step_error::{StepError, describe_refused, refused_configs};
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
 
@@ -314,14 +313,7 @@ async fn ensure_restorable(
         .code()
         .is_none_or(|code| code == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     {
-        let tools = context.destination.tools();
-        return Err(refused(
-            error,
-            &tools,
-            topic,
-            "AlterConfigs",
-            NO_REPLICATION_FACTOR,
-        ));
+        return Err(refused_configs(error, &context.destination.tools(), topic));
     }
     Ok(())
 }
@@ -333,10 +325,10 @@ async fn inherit_commits(
     topic: &Arc<str>,
     partitions: i32,
 ) -> Result<(), StepError> {
-    // Only a recreation leaves a note without ends. It has recorded where the groups go on, and the
-    // ends of its empty topic would send them all to the start.
+    // A recreation has recorded where the groups go on, and the ends of its empty topic would send
+    // them all to the start.
     let repaired = context.read_note(topic, NoteKind::Repaired).await?;
-    if repaired == Some(Note::Repaired(OffsetsByPartition::new())) {
+    if repaired.as_ref().is_some_and(Note::is_of_recreation) {
         return Ok(());
     }
 
@@ -471,7 +463,7 @@ fn hold_refused(
     let configs = missing
         .iter()
         .map(|(key, value)| format!("{key}=[{value}]"));
-    match refused(error, tools, topic, "AlterConfigs", NO_REPLICATION_FACTOR) {
+    match refused_configs(error, tools, topic) {
         StepError::Refused(reason) => StepError::Refused(reason.with_remedy(format!(
             "or set these configs by hand: {} --add-config {}",
             tools.topic_configs("--alter", topic),

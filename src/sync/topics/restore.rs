@@ -20,7 +20,7 @@ use super::context::Context;
 use super::describe::{at_destination, destination_configs};
 use super::hand_over;
 use super::size_limit::keep_room;
-use super::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
+use super::step_error::{StepError, refused_configs};
 use crate::configs::alter::alter;
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
@@ -192,14 +192,7 @@ async fn restore_configs(
             subject: Arc::clone(topic),
             refusal,
         };
-        let tools = context.destination.tools();
-        return Err(refused(
-            error,
-            &tools,
-            topic,
-            "AlterConfigs",
-            NO_REPLICATION_FACTOR,
-        ));
+        return Err(refused_configs(error, &context.destination.tools(), topic));
     }
 
     if !altered.refused.is_empty() {

@@ -189,6 +189,11 @@ impl From<Unknown> for RepairError {
     }
 }
 
+/// The error of a refused change of a topic's configs.
+pub(super) fn refused_configs(error: AdminError, tools: &Tools, topic: &str) -> StepError {
+    refused(error, tools, topic, "AlterConfigs", NO_REPLICATION_FACTOR)
+}
+
 #[cfg(test)]
 mod tests {
     use truemirror_domain::side::Side;

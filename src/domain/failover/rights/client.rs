@@ -6,7 +6,7 @@ use std::slice;
 
 use super::names::{Marks, Names, Run};
 use super::outcome::{BothRights, Doubt, Outcome};
-use super::tally::{CommonLoss, Loss, Need, Tally};
+use super::tally::{CommonLoss, LostRight, Need, Tally};
 use crate::access::acls::{AclRule, Operation};
 
 /// The further operations on a topic. Create is not among them, because the copy exists.
@@ -22,7 +22,7 @@ const OTHERS_ON_TOPIC: [Operation; 5] = [
 pub(super) struct Client<'a> {
     principal: &'a str,
     /// The loss that a refused right of this principal is.
-    refusal: Loss,
+    refusal: LostRight,
     reads: Vec<Run>,
     writes: Vec<Run>,
     /// The topics that an ACL lets this principal read or write by its name.
@@ -43,7 +43,7 @@ struct Identities<'a> {
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(principal: &'a str, refusal: Loss) -> Self {
+    pub(super) fn new(principal: &'a str, refusal: LostRight) -> Self {
         Self {
             principal,
             refusal,
@@ -66,7 +66,7 @@ impl<'a> Client<'a> {
                 && let Some(operation) = rights.first_loss(&OTHERS_ON_TOPIC)
             {
                 let right = topics.right(self.principal, &run, operation);
-                tally.lose_rights(Loss::Doubtful(Doubt::OtherOperation), [right], &[run]);
+                tally.lose_rights(LostRight::Doubtful(Doubt::OtherOperation), [right], &[run]);
             }
         }
     }
@@ -108,7 +108,9 @@ impl<'a> Client<'a> {
             Outcome::Unused | Outcome::Kept => {}
             // The judgement of `User:*` has this loss.
             _ if rights.is_like_everybody() => {}
-            Outcome::Doubtful(doubt) => tally.lose_rights(Loss::Doubtful(doubt), [right()], runs),
+            Outcome::Doubtful(doubt) => {
+                tally.lose_rights(LostRight::Doubtful(doubt), [right()], runs)
+            }
             Outcome::Refused if own_grants.is_empty() => tally.lose_common_right(CommonLoss {
                 need,
                 right: right(),
@@ -155,12 +157,12 @@ impl<'a> Client<'a> {
         let topics = self.topics();
         if !self.named.is_empty() {
             let loss = match self.refusal {
-                Loss::Refused => Loss::WithoutLogin,
-                _ => Loss::Doubtful(Doubt::Login),
+                LostRight::Refused => LostRight::WithoutLogin,
+                _ => LostRight::Doubtful(Doubt::Login),
             };
             tally.lose_login(loss, self.principal, &self.named);
         } else if !topics.is_empty() {
-            tally.lose_login(Loss::Doubtful(Doubt::Login), self.principal, &topics);
+            tally.lose_login(LostRight::Doubtful(Doubt::Login), self.principal, &topics);
         }
     }
 
@@ -236,13 +238,13 @@ impl<'a> Client<'a> {
             if let Some(right) = found.doubts.remove(&Doubt::Narrowed)
                 && !others.is_empty()
             {
-                tally.lose_rights(Loss::Doubtful(Doubt::Narrowed), [right], &others);
+                tally.lose_rights(LostRight::Doubtful(Doubt::Narrowed), [right], &others);
             }
         }
 
         for (doubt, right) in found.doubts {
             let concerned = [topics, &self.named].concat();
-            tally.lose_rights(Loss::Doubtful(doubt), [right], &concerned);
+            tally.lose_rights(LostRight::Doubtful(doubt), [right], &concerned);
         }
     }
 }

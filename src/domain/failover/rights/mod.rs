@@ -19,7 +19,7 @@ use self::client::Client;
 use self::names::Names;
 pub use self::outcome::Doubt;
 pub use self::tally::{Comparison, Gap};
-use self::tally::{Loss, Tally};
+use self::tally::{LostRight, Tally};
 use crate::access::acls::{Operation, ResourceType};
 use crate::access::authorizer::{Authorizer, EVERYBODY, allows};
 use crate::side::{BySide, Side};
@@ -55,9 +55,9 @@ pub fn compare(facts: &Facts<'_>) -> Comparison {
     let mut tally = Tally::default();
     for principal in principals.difference(&own.certain).copied() {
         let refusal = if own.possible.contains(principal) {
-            Loss::Doubtful(Doubt::OwnPrincipal)
+            LostRight::Doubtful(Doubt::OwnPrincipal)
         } else {
-            Loss::Refused
+            LostRight::Refused
         };
         let mut client = Client::new(principal, refusal);
 

@@ -32,7 +32,7 @@ pub struct Comparison {
 
 /// The part of a [`Comparison`] in which a loss appears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Loss {
+pub(super) enum LostRight {
     Refused,
     WithoutLogin,
     Doubtful(Doubt),
@@ -61,7 +61,7 @@ struct OpenGap {
 
 #[derive(Default)]
 pub(super) struct Tally {
-    gaps: BTreeMap<Loss, OpenGap>,
+    gaps: BTreeMap<LostRight, OpenGap>,
     common_losses: Vec<CommonLoss>,
     /// The topics in which some application may keep what it needs.
     kept: BTreeMap<Need, Marks>,
@@ -72,7 +72,7 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn lose_rights(
         &mut self,
-        loss: Loss,
+        loss: LostRight,
         rights: impl IntoIterator<Item = AclRule>,
         topics: &[Run],
     ) {
@@ -84,7 +84,7 @@ impl Tally {
         }
     }
 
-    pub(super) fn lose_login(&mut self, loss: Loss, principal: &str, topics: &[Run]) {
+    pub(super) fn lose_login(&mut self, loss: LostRight, principal: &str, topics: &[Run]) {
         let open = self.gaps.entry(loss).or_default();
         open.topics.mark(topics);
         open.gap.principals.insert(principal.into());
@@ -108,10 +108,14 @@ impl Tally {
         for lost in std::mem::take(&mut self.common_losses) {
             let kept = self.kept.entry(lost.need).or_default().split(&lost.topics);
             if !kept.unmarked.is_empty() {
-                self.lose_rights(Loss::Refused, [lost.right.clone()], &kept.unmarked);
+                self.lose_rights(LostRight::Refused, [lost.right.clone()], &kept.unmarked);
             }
             if !kept.marked.is_empty() {
-                self.lose_rights(Loss::Doubtful(Doubt::Narrowed), [lost.right], &kept.marked);
+                self.lose_rights(
+                    LostRight::Doubtful(Doubt::Narrowed),
+                    [lost.right],
+                    &kept.marked,
+                );
             }
         }
 
@@ -131,9 +135,9 @@ impl Tally {
                 ..open.gap
             };
             match loss {
-                Loss::Refused => comparison.refused = Some(gap),
-                Loss::WithoutLogin => comparison.without_login = Some(gap),
-                Loss::Doubtful(doubt) => {
+                LostRight::Refused => comparison.refused = Some(gap),
+                LostRight::WithoutLogin => comparison.without_login = Some(gap),
+                LostRight::Doubtful(doubt) => {
                     comparison.doubts.insert(doubt, gap);
                 }
             }

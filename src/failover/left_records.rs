@@ -1,0 +1,220 @@
+//! Counts the records that a stop has left at the source. Must not record them: `stop_results` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, timeout, timeout_at};
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::stop_result::SourceTail;
+use truemirror_domain::state_topic::stop::{Ending, StopNote, StoppedPartition};
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::{SourceOffsets, read_copies, read_originals};
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::records::isolation::IsolationLevel;
+use truemirror_kafka::records::log::Log;
+use truemirror_readiness::loss::{READ_AT_ONCE, TailRead};
+use truemirror_sync::jobs::context::MirrorContext;
+
+use crate::forecast::count_missing;
+
+/// The time limit of each response of the source, and for the reports of the owners. The operator
+/// waits for the result.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time limit for counting the records of all partitions.
+const COUNTING_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) type Stopped = BTreeMap<TopicPartition, StoppedPartition>;
+
+pub(crate) struct LeftRecords<'c> {
+    pub(crate) context: &'c MirrorContext,
+}
+
+impl LeftRecords<'_> {
+    /// Narrows the reports by the logs of the source, and adds its partitions that have no copy.
+    pub(crate) async fn count_at_source(
+        &self,
+        stops: &BTreeMap<Arc<str>, StopNote>,
+        listing: &Metadata,
+        stopped: &mut Stopped,
+    ) {
+        let context = self.context;
+        let model = context.states.model();
+
+        let mut copied = Vec::new();
+        let mut uncopied = Vec::new();
+        for (topic, listed) in &listing.topics {
+            let indexes = listed.partitions.keys();
+            let partitions = indexes.map(|index| TopicPartition::of(topic, *index));
+
+            let record = model.topic(&context.mirror, topic).unwrap_or_default();
+            // A topic that was created again has none of the records that the stop has left.
+            let is_original = !is_gone(record.source_topic_id, listing.id_of(topic));
+            if stops.get(topic).is_some_and(|stop| stop.is_uncopied) {
+                uncopied.extend(partitions);
+            } else if is_original {
+                copied.extend(partitions);
+            }
+        }
+
+        // A topic with an error has no partitions in the listing.
+        for (name, partition) in stopped.iter_mut() {
+            let listed = listing.topics.get(&name.topic);
+            if listed.is_some_and(|listed| listed.partitions.is_empty()) {
+                *partition = partition.with_unread_tail();
+            }
+        }
+
+        self.count_behind_copies(copied, listing, stopped).await;
+        if !uncopied.is_empty() {
+            stopped.extend(self.compare_uncopied(uncopied).await);
+        }
+    }
+
+    /// No owner knows where these logs agree, so their records are compared. That gives only a
+    /// lower bound: the way back may have removed records of the source since the stop.
+    async fn compare_uncopied(&self, partitions: Vec<TopicPartition>) -> Stopped {
+        let context = self.context;
+        let listing = timeout(RESPONSE_TIMEOUT, context.destination.refresh(Topics::All)).await;
+        let copies = read_copies(&context.destination, &partitions, RESPONSE_TIMEOUT).await;
+        let originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT).await;
+
+        let mut counts = BTreeMap::new();
+        if let Ok(Ok(listing)) = listing {
+            counts = count_missing(context, &listing, &copies, &originals, COUNTING_TIMEOUT).await;
+        }
+
+        // In a conflict, an earlier failover has ended the copy, so the records are later writes.
+        let plan = context
+            .states
+            .pairing(&context.mirror)
+            .map(|pairing| pairing.plan());
+        let is_in_conflict = |topic| {
+            let planned = plan.as_ref().and_then(|plan| plan.topics.get(topic));
+            planned.is_some_and(|planned| planned.direction == Direction::Conflict)
+        };
+
+        let mut stopped = Stopped::new();
+        for name in &partitions {
+            let missing = counts.get(name).map_or(0, |count| count.records.least);
+            let copy_end = copies.get(name).map_or(0, |copy| *copy.end());
+            let partition = StoppedPartition {
+                source_end_offset: originals.get(name).map(|source| source.high_watermark),
+                least_records: missing,
+                decided_records: if is_in_conflict(&name.topic) {
+                    0
+                } else {
+                    missing
+                },
+                ..StoppedPartition::at(copy_end, Ending::Uncopied)
+            };
+            stopped.insert(name.clone(), partition);
+        }
+        stopped
+    }
+
+    async fn count_behind_copies(
+        &self,
+        partitions: Vec<TopicPartition>,
+        listing: &Metadata,
+        stopped: &mut Stopped,
+    ) {
+        let context = self.context;
+        let mut originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT).await;
+
+        // One lost request must not leave a loss unknown.
+        let mut unread = partitions.clone();
+        unread.retain(|name| !originals.contains_key(name));
+        originals.extend(read_originals(&context.source, &unread, RESPONSE_TIMEOUT).await);
+
+        let deadline = Instant::now() + COUNTING_TIMEOUT;
+        let mut counts = Vec::new();
+        for name in partitions {
+            let offsets = originals.get(&name).copied();
+            let reported = stopped.get(&name).copied();
+            let partition = reported.unwrap_or_else(|| without_copy(&name, offsets, stopped));
+            let log = Log::new(&context.source, &name, listing.topic_id(&name.topic));
+
+            counts.push(async move {
+                let Some(offsets) = offsets else {
+                    return (name, partition.with_unread_tail());
+                };
+                let tail = Box::pin(self.read_tail(log, &partition, offsets, deadline)).await;
+                (name, partition.with_tail(tail))
+            });
+        }
+        let counted = stream::iter(counts).buffer_unordered(READ_AT_ONCE);
+        stopped.extend(counted.collect::<Vec<_>>().await);
+    }
+
+    async fn read_tail(
+        &self,
+        log: Log,
+        partition: &StoppedPartition,
+        source: SourceOffsets,
+        deadline: Instant,
+    ) -> SourceTail {
+        let start = partition.end_offset.max(source.log_start);
+        let log = log.within(RESPONSE_TIMEOUT);
+
+        // The pair begins to copy into the source as soon as the topic is writable.
+        let has_pair = self.context.states.pairing(&self.context.mirror).is_some();
+        let read = TailRead {
+            log,
+            range: start.min(source.high_watermark)..source.high_watermark,
+            last_stable: source.last_stable,
+            ends_at: if has_pair {
+                is_of_truemirror
+            } else {
+                |_| false
+            },
+        };
+        let counted = read.count(deadline).await;
+
+        // If the owner has got no answer, any decided record can be older than the stop.
+        let decided_end = partition.decided_end.unwrap_or(source.last_stable);
+        let decided_end = decided_end.min(counted.end_offset).max(start);
+        let deciding = count_committed(&read.log, start, decided_end);
+        let open = counted.uncopied.open.as_ref().map_or(0, Vec::len);
+
+        // If the count has ended at a record of the reverse mirror, all later ones are copies too.
+        let unreplicated =
+            (counted.end_offset == source.high_watermark).then(|| source.unreplicated());
+        SourceTail {
+            end_offset: counted.end_offset,
+            records: unreplicated
+                .into_iter()
+                .chain([counted.uncopied.records])
+                .sum(),
+            decided_records: timeout_at(deadline, deciding).await.ok().flatten(),
+            open_transactions: open.try_into().unwrap_or(i32::MAX),
+        }
+    }
+}
+
+/// A partition that only the source has. A stop adds no partition to a topic that was halted.
+fn without_copy(
+    name: &TopicPartition,
+    source: Option<SourceOffsets>,
+    stopped: &Stopped,
+) -> StoppedPartition {
+    let first = stopped.get(&TopicPartition::of(&name.topic, 0));
+    let ending = match first.map(|first| first.ending) {
+        Some(Ending::Halted) => Ending::Halted,
+        _ => Ending::GivenUp,
+    };
+    StoppedPartition::without_copy(ending, source.map_or(0, |source| source.last_stable))
+}
+
+async fn count_committed(log: &Log, start: i64, end: i64) -> Option<i64> {
+    let mut reader = log.read(start..end, IsolationLevel::ReadCommitted);
+    let mut records = 0_i64;
+    while let Some(batch) = reader.next().await.ok()? {
+        records = records.saturating_add(batch.records.len().try_into().ok()?);
+    }
+    Some(records)
+}
