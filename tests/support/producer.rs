@@ -73,6 +73,15 @@ pub fn records(seed: u64, count: usize) -> Vec<TestRecord> {
         .collect()
 }
 
+/// Like [`records`], with a fixed timestamp, so that two clusters can get equal records.
+pub fn timed(seed: u64, count: usize) -> Vec<TestRecord> {
+    let timed = records(seed, count).into_iter().map(|record| TestRecord {
+        timestamp: Some(1_700_000_000_000),
+        ..record
+    });
+    timed.collect()
+}
+
 /// Records that break careless code: null, empty, repeated, binary and large things, in all
 /// combinations of key and value. Only librdkafka's own limits are kept (a timestamp above 0,
 /// header names without a zero byte).

@@ -11,7 +11,7 @@ mod long {
 
     use crate::configs::quotas::set_quota;
     use crate::records::transactions_and_gaps::{CLEANED_AT_ONCE, cleaned};
-    use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
+    use crate::security::acls::{self, ALLOW, ALTER, CLUSTER, CLUSTER_ACTION, LITERAL, rule};
     use crate::security::connections::cluster;
     use crate::support::daemon::{Daemon, config};
     use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
@@ -192,8 +192,6 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn before_kafka_3_8_control_records_need_cluster_action() {
         // Kafka's numbers.
-        const ALTER: i8 = 7;
-        const CLUSTER_ACTION: i8 = 9;
         let (source, _) = shared_pair().await;
         let options = ClusterOptions {
             client_protocol: "SASL_PLAINTEXT".into(),

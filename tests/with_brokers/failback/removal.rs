@@ -24,7 +24,8 @@ use truemirror_wire::mirror_rpc::{
 use crate::commands::init::TYPIST;
 use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{
-    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule,
+    self, ALL, ALLOW, CLUSTER, CLUSTER_ACTION, CREATE, DENY, DESCRIBE, GROUP, LITERAL, PREFIXED,
+    TOPIC, TRANSACTIONAL_ID, rule,
 };
 use crate::support::daemon::{Daemon, config, state_topic, with_state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
@@ -58,9 +59,6 @@ pub(super) async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_deleted_before_every_later_step_is_allowed() {
-    const CREATE: i8 = 5;
-    const DESCRIBE: i8 = 8;
-    const CLUSTER_ACTION: i8 = 9;
     let turn = acls::guarded_pair().await;
     let source = turn.source;
     let destination = turn.destination;

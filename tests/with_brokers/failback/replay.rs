@@ -10,7 +10,10 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use super::rescue::rescue_topics;
-use crate::security::acls::{self, ALLOW, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID};
+use crate::security::acls::{
+    self, ALLOW, CREATE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, LITERAL, PREFIXED, READ, TOPIC,
+    TRANSACTIONAL_ID, WRITE,
+};
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, KafkaCluster, unique};
@@ -130,12 +133,6 @@ async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
-    const READ: i8 = 3;
-    const WRITE: i8 = 4;
-    const CREATE: i8 = 5;
-    const DESCRIBE: i8 = 8;
-    const DESCRIBE_CONFIGS: i8 = 10;
-
     let turn = acls::guarded_pair().await;
     // Only the active cluster has a login.
     let (active, standby) = (turn.destination, turn.source);

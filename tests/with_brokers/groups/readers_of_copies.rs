@@ -7,7 +7,7 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, operate, planned, text, topic_command};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
-use crate::support::producer::{TestRecord, records};
+use crate::support::producer::{records, timed};
 use crate::support::proxy::{Action, Rule};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::settings::Settings;
@@ -219,14 +219,6 @@ async fn status_names_the_groups_whose_commit_may_not_be_carried() {
     for group in &groups {
         wait_offset(b, group, &topic, 7).await;
     }
-}
-
-fn timed(seed: u64, count: usize) -> Vec<TestRecord> {
-    let timed = records(seed, count).into_iter().map(|record| TestRecord {
-        timestamp: Some(1_700_000_000_000),
-        ..record
-    });
-    timed.collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,8 +29,14 @@ pub(crate) const TRANSACTIONAL_ID: i8 = 5;
 pub(crate) const LITERAL: i8 = 3;
 pub(crate) const PREFIXED: i8 = 4;
 pub(crate) const ALL: i8 = 2;
-const READ: i8 = 3;
+pub(crate) const READ: i8 = 3;
 pub(crate) const WRITE: i8 = 4;
+pub(crate) const CREATE: i8 = 5;
+pub(crate) const ALTER: i8 = 7;
+pub(crate) const DESCRIBE: i8 = 8;
+pub(crate) const CLUSTER_ACTION: i8 = 9;
+pub(crate) const DESCRIBE_CONFIGS: i8 = 10;
+pub(crate) const ALTER_CONFIGS: i8 = 11;
 pub(crate) const DENY: i8 = 2;
 pub(crate) const ALLOW: i8 = 3;
 

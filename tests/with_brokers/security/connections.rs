@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::security::acls::{DESCRIBE, DESCRIBE_CONFIGS, READ};
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::ends::wait_for_same_end;
@@ -871,9 +872,6 @@ async fn allow(cluster: &KafkaCluster, topic: &str, operations: &[i8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
-    const READ: i8 = 3;
-    const DESCRIBE: i8 = 8;
-    const DESCRIBE_CONFIGS: i8 = 10;
     let authority = Authority::new("directory");
     let source = cluster("acl-source", "SASL_PLAINTEXT", |options| {
         with_sasl(options).with(

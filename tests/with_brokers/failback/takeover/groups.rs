@@ -11,16 +11,8 @@ use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::planned;
 use crate::support::pairs::three_sources;
 use crate::support::poll_until;
-use crate::support::producer::{TestRecord, records};
+use crate::support::producer::{records, timed};
 use crate::support::steps::{arrives, produce, stop_and_time, wait_in};
-
-fn timed(seed: u64, count: usize) -> Vec<TestRecord> {
-    let timed = records(seed, count).into_iter().map(|record| TestRecord {
-        timestamp: Some(1_700_000_000_000),
-        ..record
-    });
-    timed.collect()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_truncation_no_group_stays_behind_the_cut() {

@@ -6,7 +6,8 @@ use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::case::{Case, filled};
 use crate::security::acls::{
-    self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule,
+    self, ALL, ALLOW, ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE_CONFIGS,
+    GROUP, LITERAL, PREFIXED, READ, TOPIC, guarded_pair, rule,
 };
 use crate::support::daemon::{another_mirror, config};
 use crate::support::ends::ends;
@@ -227,12 +228,6 @@ async fn the_prefix_limit_is_raised() {
 #[tokio::test]
 async fn rights_at_the_destination_are_granted_one_by_one() {
     // Kafka's numbers.
-    const READ: i8 = 3;
-    const CREATE: i8 = 5;
-    const ALTER: i8 = 7;
-    const CLUSTER_ACTION: i8 = 9;
-    const DESCRIBE_CONFIGS: i8 = 10;
-    const ALTER_CONFIGS: i8 = 11;
     let turn = guarded_pair().await;
     let pair @ (source, destination) = (turn.source, turn.destination);
     let topic = filled(source, &[]).await;

@@ -1,7 +1,9 @@
 //! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
 
 use super::*;
-use crate::security::acls::{self, ALL, ALLOW, CLUSTER, LITERAL, PREFIXED, TOPIC, rule};
+use crate::security::acls::{
+    self, ALL, ALLOW, CLUSTER, CLUSTER_ACTION, DESCRIBE, LITERAL, PREFIXED, TOPIC, rule,
+};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
 use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
@@ -33,7 +35,6 @@ async fn zookeeper() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_right_and_a_shared_listener() {
-    const CLUSTER_ACTION: i8 = 9;
     let options = KafkaOptions {
         client_protocol: "SASL_PLAINTEXT".into(),
         ..KafkaOptions::version("takeover-shared", "4.0.0")
@@ -73,7 +74,6 @@ async fn a_missing_right_and_a_shared_listener() {
 /// in other topics.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_who_cannot_describe_all_topics() {
-    const DESCRIBE: i8 = 8;
     const JOINS: &str = "truemirror can join the brokers";
     let turn = acls::guarded_pair().await;
     let brokers = turn.destination;
