@@ -130,8 +130,9 @@ def many_topics(options: Namespace, directory: Path) -> None:
     say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone; CPU s: {used}")
     say(f"idle, of a core: {in_percent(idle_shares(pair, process.pid, options.seconds))}")
     for command in ("status", "check"):
+        begun = time.monotonic()
         lines = checked([pair.programs[name], command, "--config", directory / f"{pair.mirror}.toml"]).splitlines()
-        say(f"{command}: {len(lines)} lines")
+        say(f"{command}: {len(lines)} lines in {time.monotonic() - begun:.1f} s")
     commit(Client(pair.source.ports[0]), topics, 1)
     say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
     say(f"peak memory: {memory_mib(process.pid):.0f} MiB")
