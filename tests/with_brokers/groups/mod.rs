@@ -2,6 +2,7 @@
 
 mod deleted_groups;
 mod failovers;
+mod long;
 mod offsets;
 mod readers_of_copies;
 mod share_groups;

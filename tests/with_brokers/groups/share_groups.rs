@@ -1,7 +1,7 @@
 //! Share groups: their topics keep their batches, and a switch brings no finished record again.
 //!
-//! These tests stay off the shared clusters. A slow share coordinator delays the offsets of all
-//! groups of its broker, and so the stops of other tests.
+//! These tests stay off the shared clusters. A stop waits for the offsets of all selected groups, so
+//! a slow share coordinator would delay the stops of other tests.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{
