@@ -14,6 +14,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::BySide;
+use truemirror_domain::standing::{Tenure, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
@@ -28,7 +29,6 @@ use truemirror_domain::state_topic::values::{
 };
 use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
 use truemirror_domain::topics::prefix::TopicPrefix;
-use truemirror_domain::topics::standing::{Tenure, TopicClaims};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 

@@ -24,6 +24,7 @@ mod rng;
 pub mod seen;
 pub mod shard;
 pub mod side;
+pub mod standing;
 pub mod state_topic;
 pub mod status;
 pub mod takeover;

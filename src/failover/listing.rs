@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::additions::{Listing, UNHEARD};
+use truemirror_domain::standing::{Standing, TopicClaims};
 use truemirror_domain::topics::desired::{TopicGate, another_source};
-use truemirror_domain::topics::standing::{Standing, TopicClaims};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 

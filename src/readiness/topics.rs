@@ -10,12 +10,12 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::standing::{Standing, TopicClaims, TopicObstacle};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::has_ended;
 use truemirror_domain::topics::selection::TopicSelection;
-use truemirror_domain::topics::standing::{Standing, TopicClaims, TopicObstacle};
 use truemirror_kafka::cluster::Metadata;
 use truemirror_kafka::cluster::tools::quoted;
 

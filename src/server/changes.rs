@@ -6,7 +6,7 @@ use std::sync::Arc;
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::shard::{Refusal, TopicChange};
-use truemirror_domain::topics::standing::{Standing, TopicObstacle};
+use truemirror_domain::standing::{Standing, TopicObstacle};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicName, MirrorTopicResult, TopicsResponse};
 

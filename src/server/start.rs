@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_domain::standing::{Standing, TopicObstacle};
 use truemirror_domain::topics::selection::TopicSelection;
-use truemirror_domain::topics::standing::{Standing, TopicObstacle};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicResult, StartMirrorTopicsRequest};
 

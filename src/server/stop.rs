@@ -11,10 +11,10 @@ use tracing::warn;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::{Command, StopFacts, StopOptions};
+use truemirror_domain::standing::Standing;
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
-use truemirror_domain::topics::standing::Standing;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicResult, StopMirrorTopicsRequest, TopicRemark, is_for_all,

@@ -12,5 +12,4 @@ pub mod replication;
 pub mod rescue;
 pub mod selection;
 pub mod size_limit;
-pub mod standing;
 pub mod write_fence;

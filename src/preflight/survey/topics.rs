@@ -12,12 +12,12 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
     ConfigChange, Creation, Policy, SourceConfigs, TopicAction, creation, next_step,
 };
 use truemirror_domain::topics::replication::Replication;
-use truemirror_domain::topics::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::warn;
+use truemirror_domain::standing::Standing;
 use truemirror_domain::topics::drill::is_own_canary;
-use truemirror_domain::topics::standing::Standing;
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;

@@ -11,7 +11,7 @@ use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::names::abridged;
-use truemirror_domain::topics::standing::Standing;
+use truemirror_domain::standing::Standing;
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;

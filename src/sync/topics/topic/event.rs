@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::standing::TopicClaims;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::Hold;
-use truemirror_domain::topics::standing::TopicClaims;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::Topic;

@@ -10,12 +10,12 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::Side;
+use truemirror_domain::standing::{Standing, TopicClaims};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
     TopicAction, TopicGate, TopicIdentity, compare_topic_ids, next_step,
 };
-use truemirror_domain::topics::standing::{Standing, TopicClaims};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 

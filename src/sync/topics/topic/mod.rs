@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::standing::TopicObstacle;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
-use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::standing::TopicObstacle;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
-use truemirror_domain::topics::standing::TopicObstacle;
 use truemirror_wire::reason_text;
 
 use super::phase::Change;

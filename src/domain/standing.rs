@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::desired::{belongs_to_its_owner, refused_for};
 use crate::failback::pair_words::mirror_loop;
 use crate::failback::recreate::OnDivergence;
 use crate::reasons::{Code, Reason};
 use crate::seen::Seen;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{StoppedTopicValue, TopicValue};
+use crate::topics::desired::{belongs_to_its_owner, refused_for};
 use crate::types::TopicId;
 
 /// How far the record of one mirror has come with a topic.
