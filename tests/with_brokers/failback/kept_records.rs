@@ -269,11 +269,16 @@ async fn a_copy_that_is_larger_than_its_original_keeps_room_until_its_fillers_ar
         &["switch", "--mirror", "test", "--all", "--yes"],
     )
     .await;
-    let configs = pair
-        .b
-        .describe_config(&ConfigOf::Topic(topic.clone()))
-        .await;
-    let raised: u64 = configs["retention.bytes"].parse().unwrap();
+    // The controller has accepted the limit, and the broker learns of it a moment later.
+    let raised: u64 = poll_until("the broker has a size limit", async || {
+        let configs = pair
+            .b
+            .describe_config(&ConfigOf::Topic(topic.clone()))
+            .await;
+        let limit = &configs["retention.bytes"];
+        limit.parse().map_err(|_| limit.clone())
+    })
+    .await;
     assert!((78_000..100_000).contains(&raised), "{raised}");
     let status = wait_for_words(&mut pair.forth, "[retention-raised]").await;
     assert!(!status.contains("--add-config"), "{status}");
