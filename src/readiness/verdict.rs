@@ -279,7 +279,7 @@ pub struct Verdict {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub read_age_seconds: BTreeMap<String, u64>,
     pub findings: Vec<Finding>,
-    /// All differences of this moment, also those that pass. They do not leave the process.
+    /// All differences of this moment, including temporary ones. They do not leave the process.
     #[serde(skip)]
     pub comparison: Option<Comparison>,
 }

@@ -1,4 +1,4 @@
-//! Tells the differences that pass from those that last. Must not read a clock itself.
+//! Tells temporary differences from persistent ones. Must not read a clock itself.
 //!
 //! An offset under load is always behind its source. Such a difference passes whenever the offset
 //! reaches the value that the source had when the difference was first seen.

@@ -1,8 +1,8 @@
 //! Lists each difference between two clusters that an application would meet after a move. Must not
 //! read a cluster, nor word a finding.
 //!
-//! Under load the clusters always differ. `clock` tells the differences that pass from those that
-//! last, and the mirror's coordinator notes the latter in the state topic. Each verdict compares the
+//! Under load the clusters always differ. `clock` tells temporary differences from persistent
+//! ones, and the mirror's coordinator notes the latter in the state topic. Each verdict compares the
 //! clusters again, and takes from the note only how long a difference has lasted.
 
 pub mod clock;

@@ -73,7 +73,7 @@ pub enum Note {
     Replicas(i16),
     /// The id of the state topic on the other cluster of a pair. The key has no topic.
     OtherStateTopic(ShortId),
-    /// The differences between both clusters that do not pass. The key has no topic.
+    /// The persistent differences between both clusters. The key has no topic.
     Differences(NotedDifferences),
 }
 
