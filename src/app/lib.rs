@@ -132,6 +132,7 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         readiness: daemon.view.readiness_source(),
         status: Arc::clone(&daemon.status),
         state_error: Some(daemon.state_error.clone()),
+        applications: Some(page_verdicts::applications_source(daemon.view.clone())),
         verdicts: Some(page_verdicts::source(daemon.view.clone())),
     }
 }

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::time::Instant;
 use truemirror_domain::address::Address;
-use truemirror_http::VerdictsSource;
+use truemirror_http::ReportSource;
 use truemirror_readiness::{Depth, Process, Verdict};
 
 use crate::daemon::host_name;
@@ -23,12 +23,16 @@ const AGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// verdict, and a refused login must not fill the log of the other site.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-pub(crate) fn source(view: View) -> VerdictsSource {
+pub(crate) fn source(view: View) -> ReportSource {
     let verdicts = Arc::new(PageVerdicts {
         view,
         failed_at: Mutex::default(),
     });
     Arc::new(move || Arc::clone(&verdicts).json().boxed())
+}
+
+pub(crate) fn applications_source(view: View) -> ReportSource {
+    Arc::new(move || view.clone().applications_json(Vec::new()).boxed())
 }
 
 struct PageVerdicts {

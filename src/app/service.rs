@@ -86,6 +86,10 @@ impl Sources for View {
         async move { serde_json::to_vec(&view.report(request).await).unwrap_or_default() }.boxed()
     }
 
+    fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>> {
+        self.clone().applications_json(mirrors).boxed()
+    }
+
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report> {
         let view = self.clone();
         let request = Depth::Lag.request(Some(mirror), SILENT);

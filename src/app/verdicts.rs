@@ -15,6 +15,8 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use crate::view::{MirrorView, View};
 
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit of each read for the applications. All reads must fit into one call.
+const APPLICATIONS_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time limit of an urgent request, if the source has already been silent for this long. Also
 /// the time that this process has before it asks the others.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -80,6 +82,17 @@ impl View {
                 .map(|member| member.advertised.to_string())
                 .collect(),
         }
+    }
+
+    pub(crate) async fn applications_json(self, requested: Vec<Arc<str>>) -> Vec<u8> {
+        let mirrors = self.mirrors();
+        let mut inspections = Vec::new();
+        for mirror in mirrors.iter() {
+            if self.is_requested(&mirror.configured.name, &requested) {
+                inspections.push(mirror.inspector.applications(APPLICATIONS_TIMEOUT));
+            }
+        }
+        serde_json::to_vec(&join_all(inspections).await).unwrap_or_default()
     }
 
     /// True if this process has no lease, lacks the states, or has a broken path.

@@ -64,6 +64,7 @@ pub const DESCRIBE_HELP: &str = "\
 Examples:
   truemirror describe --watch
   truemirror describe --failed
+  truemirror describe --groups
   truemirror describe --topics 'orders,payments-.*' --json";
 
 pub const START_HELP: &str = "\

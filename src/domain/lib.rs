@@ -14,6 +14,7 @@ pub mod gate;
 pub mod groups;
 pub mod job_steps;
 pub mod memory;
+pub mod migration;
 pub mod names;
 pub mod partition;
 pub mod reasons;

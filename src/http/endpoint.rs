@@ -3,7 +3,6 @@
 
 use std::io::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -20,11 +19,10 @@ use tracing::warn;
 
 use super::access::BearerToken;
 use super::history::History;
+use super::shared_report::SharedReport;
 use super::sources::{Readiness, Sources};
 use super::{page, peers, status_json};
 
-/// How long the verdicts of one inspection serve all readers.
-const VERDICTS_AGE: Duration = Duration::from_secs(1);
 const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const PATHS: &str = "\
@@ -37,12 +35,13 @@ truemirror: paths of this endpoint
 /api/v1/peers   partitions of the other processes, as JSON
 /api/v1/history lag and throughput of the last six hours, as JSON
 /api/v1/readiness obstacles to a switch, and tasks, as JSON
+/api/v1/applications topics and groups with their clusters, as JSON
 ";
 
 pub(super) struct Endpoint {
     sources: Sources,
-    /// The last verdicts with their time. All readers share one inspection.
-    last_verdicts: Mutex<Option<(Instant, Bytes)>>,
+    verdicts: SharedReport,
+    applications: SharedReport,
     history: Arc<History>,
     token: Option<BearerToken>,
     /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones
@@ -54,7 +53,8 @@ impl Endpoint {
     pub(super) fn new(sources: Sources, history: Arc<History>, token: Option<BearerToken>) -> Self {
         Self {
             sources,
-            last_verdicts: Mutex::default(),
+            verdicts: SharedReport::default(),
+            applications: SharedReport::default(),
             history,
             token,
             one_at_a_time: Arc::new(Mutex::new(())),
@@ -87,6 +87,7 @@ impl Endpoint {
                 | "/api/v1/peers"
                 | "/api/v1/history"
                 | "/api/v1/readiness"
+                | "/api/v1/applications"
         );
         if is_known && !matches!(*method, Method::GET | Method::HEAD) {
             let message = "only GET: nothing can be changed here\n";
@@ -108,7 +109,17 @@ impl Endpoint {
                 self.json(headers, move || peers::encode(&responses)).await
             }
             "/api/v1/readiness" => {
-                respond(StatusCode::OK, "application/json", self.verdicts().await)
+                let report = self.verdicts.read(self.sources.verdicts.as_ref()).await;
+                let json = report.unwrap_or(Bytes::from_static(br#"{"mirrors":[]}"#));
+                respond(StatusCode::OK, "application/json", json)
+            }
+            "/api/v1/applications" => {
+                let report = self
+                    .applications
+                    .read(self.sources.applications.as_ref())
+                    .await;
+                let json = report.unwrap_or(Bytes::from_static(b"[]"));
+                self.json(headers, move || Ok(json.into())).await
             }
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
@@ -135,20 +146,6 @@ impl Endpoint {
 
         let encode = move || status_json::encode(&(sources.status)(), state_error.as_deref());
         self.json(headers, encode).await
-    }
-
-    /// The lock stays during an inspection, so that other readers wait for its result.
-    async fn verdicts(&self) -> Bytes {
-        let mut last = self.last_verdicts.lock().await;
-        match (&*last, &self.sources.verdicts) {
-            (Some((at, json)), _) if at.elapsed() < VERDICTS_AGE => json.clone(),
-            (_, Some(inspect)) => {
-                let json = Bytes::from(inspect().await);
-                *last = Some((Instant::now(), json.clone()));
-                json
-            }
-            (_, None) => Bytes::from_static(br#"{"mirrors":[]}"#),
-        }
     }
 
     /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000

@@ -7,6 +7,7 @@ mod endpoint;
 mod history;
 mod page;
 mod peers;
+mod shared_report;
 mod sources;
 mod status_json;
 
@@ -32,7 +33,7 @@ use self::endpoint::Endpoint;
 use self::history::History;
 pub use self::peers::PeerResponse;
 pub use self::sources::{
-    MetricsRefresh, PeersSource, Readiness, ReadinessSource, Sources, StatusSource, VerdictsSource,
+    MetricsRefresh, PeersSource, Readiness, ReadinessSource, ReportSource, Sources, StatusSource,
 };
 
 /// Most connections at the same time. Each costs memory, and more are only needed by clients that
@@ -260,6 +261,7 @@ mod tests {
             peers: Arc::new(|| Box::pin(async { Vec::new() })),
             state_error: None,
             verdicts: None,
+            applications: None,
         };
         let mut task = JoinSet::new();
         task.spawn(serve(listener, sources, access, stop.clone()));

@@ -24,8 +24,8 @@ pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
 /// async threads.
 pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
 
-/// Inspects the clusters, and returns the JSON of `/api/v1/readiness`. Must end within seconds.
-pub type VerdictsSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+/// Inspects the clusters, and returns a report as JSON. Must end within seconds.
+pub type ReportSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 /// Whether the process can do its own work. An unreachable source does not matter here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +50,9 @@ pub struct Sources {
     /// For `/api/v1/status`: why the state topic takes no writes.
     pub state_error: Option<watch::Receiver<Option<String>>>,
     /// For `/api/v1/readiness`. Without it the response has no mirror.
-    pub verdicts: Option<VerdictsSource>,
+    pub verdicts: Option<ReportSource>,
+    /// For `/api/v1/applications`, likewise.
+    pub applications: Option<ReportSource>,
 }
 
 impl fmt::Debug for Sources {

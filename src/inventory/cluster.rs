@@ -153,7 +153,7 @@ impl ClusterInventory {
         }
     }
 
-    async fn in_time<T>(&self, reading: impl Future<Output = T>) -> Result<T, Unread> {
+    pub(crate) async fn in_time<T>(&self, reading: impl Future<Output = T>) -> Result<T, Unread> {
         timeout(self.time_limit, reading)
             .await
             .map_err(|_| self.timed_out())

@@ -7,9 +7,11 @@
 mod access;
 mod cluster;
 mod endpoint;
+mod groups;
 pub mod logs;
 mod states;
 
 pub use self::access::Access;
 pub use self::cluster::{ClusterInventory, Listed, TopicEnds};
 pub use self::endpoint::Endpoint;
+pub use self::groups::{GroupState, GroupStates};

@@ -73,6 +73,7 @@ pub async fn serve(
         peers: sources.peers,
         state_error: None,
         verdicts: None,
+        applications: None,
     };
     let access = plain::Access {
         tls: access.tls.map(|tls| tls.0),

@@ -113,5 +113,6 @@ impl Service for MirrorService {
         describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
         describe_signs: rpc::DescribeSignsRequest => rpc::DescribeSignsResponse;
         permit_repairs: rpc::PermitRepairsRequest => rpc::PermitRepairsResponse;
+        describe_applications: rpc::DescribeApplicationsRequest => rpc::DescribeApplicationsResponse;
     }
 }

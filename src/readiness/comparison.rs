@@ -1,22 +1,19 @@
 //! Gathers the facts of both clusters for `domain::comparison`. Must not judge them, nor word a
 //! finding: `differences` does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::comparison::{
-    Comparison, CopyLog, Difference, GroupFacts, GroupPositions, OriginalLog, PartitionFacts,
-    Replicas, group_differences, partition_differences,
+    Comparison, CopyLog, Difference, GroupFacts, OriginalLog, PartitionFacts, Replicas,
+    group_differences, partition_differences,
 };
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::differences::{Area, NotedDifferences};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
-use truemirror_inventory::ClusterInventory;
 use truemirror_kafka::cluster::PartitionMetadata;
-use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::is_retriable_group_error;
 
 use crate::failover_loss::BothLogs;
 use crate::view::MirrorView;
@@ -61,10 +58,10 @@ impl MirrorView<'_> {
 
     async fn read_groups(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> SuspectGroups {
         let (mut at_destination, with_members) = tokio::try_join!(
-            read_positions(self.destination, is_wanted),
+            self.destination.group_offsets(is_wanted),
             self.destination.groups_with_members()
         )?;
-        let at_source = read_positions(self.source, is_wanted).await?;
+        let at_source = self.source.group_offsets(is_wanted).await?;
 
         let groups = at_source.into_iter().map(|(group, source)| GroupFacts {
             offsets: BySide {
@@ -205,33 +202,4 @@ impl MirrorView<'_> {
         self.may_have_been_writable(&name.topic)
             || start <= self.states.first_offset(name, self.topic_ids(&name.topic))
     }
-}
-
-async fn read_positions(
-    cluster: &ClusterInventory,
-    is_wanted: &(dyn Fn(&str) -> bool + Sync),
-) -> Result<BTreeMap<Arc<str>, GroupPositions>, Unread> {
-    let on_cluster = |cause: String| Unread::Incomplete(format!("{}: {cause}", cluster.name()));
-    let groups = cluster
-        .groups(is_wanted)
-        .await
-        .map_err(|cause| on_cluster(cause.to_string()))?;
-
-    let mut positions = BTreeMap::new();
-    for (group, offsets) in groups.offsets {
-        match offsets {
-            Ok(offsets) => {
-                let offsets = offsets
-                    .into_iter()
-                    .map(|(name, committed)| (name, committed.offset));
-                positions.insert(group, offsets.collect());
-            }
-            Err(code) if is_retriable_group_error(code) => {
-                return Err(on_cluster(format!("group {}: {code}", in_prose(&group))));
-            }
-            // The group is gone, or the job for the offsets reports a missing permission.
-            Err(_) => {}
-        }
-    }
-    Ok(positions)
 }

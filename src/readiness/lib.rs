@@ -6,6 +6,7 @@
 //! others have lasted. So each process of either site, and a command without any process, gives the
 //! same verdict.
 
+pub mod applications;
 mod causes;
 mod commits_ahead;
 mod comparison;
@@ -30,6 +31,7 @@ mod rescue_topics;
 mod rights;
 mod selected;
 mod shortfall;
+mod situation;
 mod size_limits;
 mod standby_start;
 mod stop_verdict;
@@ -39,24 +41,18 @@ mod verdict;
 mod view;
 mod words;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{Handle, Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::comparison::JobReads;
-use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
-use truemirror_inventory::ClusterInventory;
-use truemirror_kafka::cluster::{Cluster, Topics};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use self::mirror::Inspection;
@@ -64,6 +60,7 @@ use self::newest_states::add_unread_states;
 pub use self::partition_counts::PartitionCounts;
 pub use self::processes::{blocked_command, blocked_stop};
 pub use self::selected::SwitchVerdict;
+use self::situation::Situation;
 pub use self::stop_verdict::{SourceContact, StopVerdict};
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, Process, Report, Severity, Verdict,
@@ -140,14 +137,6 @@ pub struct Inspector {
     pairing: Option<Arc<Pairing>>,
 }
 
-/// The plans of both mirrors of a pair, from the same listings.
-struct Plans {
-    /// The plan of this site's mirror.
-    local: Plan,
-    /// The plan of the mirror in the opposite direction.
-    pair: Plan,
-}
-
 impl Inspector {
     /// `states` is the state topic of the destination, and `upstream` that of the source.
     pub fn new(
@@ -202,147 +191,22 @@ impl Inspector {
         time_limit: Duration,
         measured: &Measured,
     ) -> Vec<Verdict> {
-        let facts = self.read_clusters(depth, time_limit).await;
-        let mut unread = Vec::new();
-        if depth >= Depth::Findings {
-            unread = self.read_newest_states(&facts).await;
-        }
-
-        let pairing = self.pairing.as_deref();
-        let reversed = pairing.map(Pairing::reversed);
-        let plans = match pairing.zip(reversed.as_ref()) {
-            Some((pairing, reversed)) => {
-                Some(plan_both(pairing, reversed, &facts, time_limit).await)
-            }
-            None => None,
-        };
-        let plan = plans.as_ref().map(|plans| &plans.local);
-
-        let mirror = Arc::from(self.mirror.name.as_str());
-        let mut directions = self.directions(&mirror, plan);
-        // A topic that both clusters have lost has no clients.
-        directions.retain(|name, _| {
-            !facts.source.lacks_topic(name) || !facts.destination.lacks_topic(name)
-        });
-        if let Some((pairing, plan)) = pairing.zip(plan)
-            && pairing.names.is_one_file
-            && plan.link == Link::NeverRan
-        {
-            direct_first_topics(&mut directions, plan, &facts);
-        }
-        let topics_at = |direction: Direction| -> BTreeSet<Arc<str>> {
-            let topics = directions
-                .iter()
-                .filter(|(_, of_topic)| **of_topic == direction);
-            topics.map(|(name, _)| Arc::clone(name)).collect()
-        };
-
-        let local = MirrorView {
-            inspector: self,
-            mirror: &mirror,
-            is_local: true,
-            states: &self.states,
-            pair_states: reversed.as_ref().map(Pairing::states),
-            pairing,
-            plan,
-            measured,
-            source: &facts.source,
-            destination: &facts.destination,
-            active_at_source: &topics_at(Direction::Source),
-            active_at_destination: &topics_at(Direction::Destination),
-            conflicts: &topics_at(Direction::Conflict),
-        };
-        let mut inspections = vec![local.inspect(depth).await];
-
-        if let Some(reversed) = &reversed {
-            let pair = MirrorView {
-                mirror: &reversed.names.mirror,
-                is_local: false,
-                states: reversed.states(),
-                pair_states: Some(local.states),
-                pairing: Some(reversed),
-                plan: plans.as_ref().map(|plans| &plans.pair),
-                measured: &Measured::default(),
-                source: local.destination,
-                destination: local.source,
-                active_at_source: local.active_at_destination,
-                active_at_destination: local.active_at_source,
-                ..local
-            };
-            inspections.push(pair.inspect(depth).await);
-        }
-        conclude(inspections, &unread)
-    }
-
-    async fn read_clusters(&self, depth: Depth, time_limit: Duration) -> BySide<ClusterInventory> {
-        // Only a pair has processes beside the source.
-        let source_group = self.pairing.is_some().then_some(&self.group);
-        let read = async |side: Side, group| {
-            let mut inventory = ClusterInventory::unasked(
-                &self.clusters[side],
-                &self.cluster_names[side],
-                time_limit,
-            );
-            match depth {
-                Depth::Names => {}
-                Depth::Contact => {
-                    inventory
-                        .read(Topics::Named(self.recorded_rescue_topics(side)), group)
-                        .await
-                }
-                Depth::Findings | Depth::Lag => inventory.read(Topics::All, group).await,
-            }
-            inventory
-        };
-
-        let (source, destination) = tokio::join!(
-            read(Side::Source, source_group),
-            read(Side::Destination, Some(&self.group)),
-        );
-        BySide {
-            source,
-            destination,
-        }
-    }
-
-    /// The cluster that clients use for each topic. Without a pair, only a stop moves them.
-    pub fn directions(
-        &self,
-        mirror: &Arc<str>,
-        plan: Option<&Plan>,
-    ) -> BTreeMap<Arc<str>, Direction> {
-        if let Some(plan) = plan {
-            let topics = plan.topics.iter();
-            return topics
-                .map(|(name, topic)| (Arc::clone(name), topic.direction))
-                .collect();
-        }
-
-        self.states
-            .pick_topics(mirror, |topic| match topic.desired {
-                DesiredState::Stopped => Some(Direction::Destination),
-                DesiredState::Mirroring | DesiredState::Paused => Some(Direction::Source),
-            })
+        let situation = self.read_situation(depth, time_limit).await;
+        situation.verdicts(depth, measured).await
     }
 }
 
-/// Before its first copy no record gives a topic its direction. The file of a pair names the active
-/// cluster, so the site that starts first must not take itself for the standby.
-fn direct_first_topics(
-    directions: &mut BTreeMap<Arc<str>, Direction>,
-    plan: &Plan,
-    facts: &BySide<ClusterInventory>,
-) {
-    let standby = match plan.new_topics {
-        Direction::Source => &facts.destination,
-        Direction::Destination => &facts.source,
-        Direction::Conflict | Direction::Open => return,
-    };
-
-    for (name, direction) in directions {
-        if *direction == Direction::Open && standby.lacks_topic(name) {
-            *direction = plan.new_topics;
+impl Situation<'_> {
+    async fn verdicts(&self, depth: Depth, measured: &Measured) -> Vec<Verdict> {
+        let local = MirrorView {
+            measured,
+            ..self.local()
+        };
+        let mut inspections = vec![local.inspect(depth).await];
+        if let Some(pair) = self.pair() {
+            inspections.push(pair.inspect(depth).await);
         }
+        conclude(inspections, &self.unread)
     }
 }
 
@@ -391,22 +255,5 @@ fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
             .findings
             .extract_if(.., |finding| finding.is(Code::TopicEnded));
         leader.findings.extend(ended);
-    }
-}
-
-async fn plan_both(
-    pairing: &Pairing,
-    reversed: &Pairing,
-    facts: &BySide<ClusterInventory>,
-    time_limit: Duration,
-) -> Plans {
-    let source = facts.source.metadata();
-    let destination = facts.destination.metadata();
-    let listings = timeout(time_limit, pairing.list(source, destination)).await;
-    let listings = listings.unwrap_or_else(|_| pairing.list_names(source, destination));
-
-    Plans {
-        local: pairing.plan_by(&listings),
-        pair: reversed.plan_by(&listings.reversed()),
     }
 }

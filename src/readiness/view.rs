@@ -40,7 +40,33 @@ pub(crate) struct MirrorView<'v> {
     pub(crate) conflicts: &'v BTreeSet<Arc<str>>,
 }
 
-impl MirrorView<'_> {
+impl<'v> MirrorView<'v> {
+    /// A `mirror` in the opposite direction, with the state topic of this source.
+    pub(crate) const fn reversed(self, mirror: &'v Arc<str>, states: &'v ReadModel) -> Self {
+        Self {
+            mirror,
+            is_local: false,
+            states,
+            pair_states: Some(self.states),
+            source: self.destination,
+            destination: self.source,
+            active_at_source: self.active_at_destination,
+            active_at_destination: self.active_at_source,
+            ..self
+        }
+    }
+
+    /// `None` for a topic that is not mirrored, or that has no single active cluster.
+    pub(crate) fn active_side_of(&self, topic: &str) -> Option<Side> {
+        let active = BySide {
+            source: self.active_at_source,
+            destination: self.active_at_destination,
+        };
+        Side::BOTH
+            .into_iter()
+            .find(|side| active[*side].contains(topic))
+    }
+
     /// True if a switch would use this mirror, and false if the mirror stands by. In a pair, the
     /// verdict on such a mirror has the findings that are about both.
     pub(crate) fn leads(&self) -> bool {

@@ -11,18 +11,18 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
-    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
-    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, ListClusterMirrorsRequest,
-    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
+    DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
+    DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
+    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror,
+    MirrorResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
+    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
     ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
     ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
     StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
     WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
-use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse};
 
 use super::call_error::{CallError, topic_response};
 use super::describe::desired_state_of_mirror;
@@ -46,6 +46,19 @@ impl Service for MirrorService {
                 ..DescribeReadinessResponse::default()
             },
             None => DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        }
+    }
+
+    async fn describe_applications(
+        &self,
+        request: DescribeApplicationsRequest,
+    ) -> DescribeApplicationsResponse {
+        match &self.sources {
+            Some(sources) => DescribeApplicationsResponse {
+                report: sources.applications(request.mirror_names).await.into(),
+                ..DescribeApplicationsResponse::default()
+            },
+            None => DescribeApplicationsResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
         }
     }
 

@@ -25,6 +25,9 @@ pub trait Sources: Send + Sync {
     /// The verdicts on readiness, as JSON.
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
 
+    /// The topics and groups of these mirrors, or of all mirrors, as JSON.
+    fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>>;
+
     /// The verdicts for a switch of this mirror.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 

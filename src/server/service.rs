@@ -4,18 +4,18 @@
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, DescribeCopiesRequest, DescribeCopiesResponse,
-    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
-    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, ListClusterMirrorsRequest,
-    ListClusterMirrorsResponse, MirrorResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
+    DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
+    DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
+    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
+    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
     RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
     ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
     StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
     WriteMirrorStatesResponse,
 };
-use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse};
 
 /// Declares the trait, and the list of all calls, in one place.
 macro_rules! services {
@@ -88,6 +88,7 @@ services! {
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
         describe_signs: DescribeSignsRequest => DescribeSignsResponse;
         permit_repairs: PermitRepairsRequest => PermitRepairsResponse;
+        describe_applications: DescribeApplicationsRequest => DescribeApplicationsResponse;
     }
 }
 

@@ -99,6 +99,7 @@ untranslated! {
     mirror_rpc::AbandonSourceRequest,
     mirror_rpc::BeginSwitchRequest,
     mirror_rpc::DeleteClusterMirrorRequest,
+    mirror_rpc::DescribeApplicationsRequest,
     mirror_rpc::DescribeClusterMirrorsRequest,
     mirror_rpc::DescribeCopiesRequest,
     mirror_rpc::DescribeReadinessRequest,

@@ -70,6 +70,10 @@ pub struct DescribeFlags {
     /// Only FAILED partitions, with their errors and retries
     #[arg(long)]
     pub failed: bool,
+
+    /// Show the consumer groups, the active cluster of each topic, and what should move together
+    #[arg(long, conflicts_with_all = ["failed", "verbose"])]
+    pub groups: bool,
     /// Refresh every two seconds until interrupted
     #[arg(long, conflicts_with = "json")]
     pub watch: bool,

@@ -33,6 +33,11 @@ impl Clusters {
         self.verdict.cluster_words()
     }
 
+    /// True if a report means the destination by this name.
+    pub(super) fn is_destination(&self, cluster: Option<&str>) -> bool {
+        cluster == Some(&self.verdict.destination.name)
+    }
+
     pub(super) const fn is_pair(&self) -> bool {
         self.verdict.pair.is_some()
     }

@@ -5,6 +5,7 @@ use truemirror_readiness::{Depth, Verdict};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
+use super::applications;
 use super::arguments::DescribeFlags;
 use super::console::{eprint, print};
 use super::findings::request_report;
@@ -28,6 +29,10 @@ pub async fn describe(listener: &ServerArgs, flags: &DescribeFlags) -> Result<bo
 }
 
 async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<String, OperateError> {
+    if flags.groups {
+        return applications::description(listener, flags).await;
+    }
+
     let mirror = flags.mirror.as_deref();
     let mut gathered = gather(listener, mirror).await?;
     if let Some(mirror) = mirror {

@@ -8,9 +8,9 @@ use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Finding, Report, Severity, StopVerdict, SwitchVerdict};
 use truemirror_terminal::selection::Selection;
-use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
+use super::server::decode_report;
 use super::server::{OperateError, Server, ServerArgs};
 
 /// A switch takes a cluster for dead after this time.
@@ -37,11 +37,7 @@ pub(super) async fn request_report(
         return Ok(Report::default());
     };
 
-    serde_json::from_slice(&response.report).map_err(|error| OperateError::Refused {
-        what: "readiness".to_owned(),
-        code: ErrorCode::CORRUPT_MESSAGE,
-        message: Some(format!("the report of {} cannot be read: {error}", args.server).into()),
-    })
+    decode_report("readiness", args, &response.report)
 }
 
 /// Waits for a process that has just started, because its verdict is an obstacle until then.

@@ -3,6 +3,7 @@
 //!
 //! Each command returns true if it has succeeded, and false if it has printed why not.
 
+mod applications;
 mod arguments;
 mod causes;
 mod change;
@@ -30,6 +31,7 @@ mod roles;
 pub(crate) mod route;
 mod server;
 mod show;
+mod split;
 pub(crate) mod status;
 mod stop;
 mod stop_preview;

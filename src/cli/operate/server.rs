@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 use truemirror_config::{ConfigErrors, Security};
@@ -188,6 +189,10 @@ pub enum OperateError {
 }
 
 impl OperateError {
+    pub(super) fn no_such_mirror() -> Self {
+        Self::Choice("there is no such mirror; truemirror list shows all mirrors".to_owned())
+    }
+
     /// True if a configuration has errors.
     pub const fn is_bad_config(&self) -> bool {
         matches!(self, Self::Config(_))
@@ -221,6 +226,19 @@ pub(super) fn ensure_accepted(
         what: what.to_owned(),
         code,
         message: message.cloned(),
+    })
+}
+
+/// Reads the JSON in a response. `what` names the command.
+pub(super) fn decode_report<T: DeserializeOwned>(
+    what: &str,
+    listener: &ServerArgs,
+    json: &[u8],
+) -> Result<T, OperateError> {
+    serde_json::from_slice(json).map_err(|error| OperateError::Refused {
+        what: what.to_owned(),
+        code: ErrorCode::CORRUPT_MESSAGE,
+        message: Some(format!("the report of {} cannot be read: {error}", listener.server).into()),
     })
 }
 
@@ -347,6 +365,23 @@ impl Server {
 
         ensure_accepted(what, response.error_code(), response.error_message())?;
         Ok(Some(response))
+    }
+
+    /// Like [`Self::call_if_known`], for a command that cannot work without the call.
+    pub(super) async fn call_of_new_version<R: MirrorRequest<Response: MirrorResponse>>(
+        &self,
+        what: &str,
+        request: &R,
+    ) -> Result<R::Response, OperateError> {
+        self.call_if_known(what, request)
+            .await?
+            .ok_or_else(|| OperateError::Refused {
+                what: what.to_owned(),
+                code: ErrorCode::UNSUPPORTED_VERSION,
+                message: Some(
+                    "a process runs an older version; upgrade all processes first".into(),
+                ),
+            })
     }
 
     fn request_error(&self, source: RequestError) -> OperateError {

@@ -74,9 +74,7 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
         verdicts.retain(|verdict| is_in_pair_of(verdict, name));
     }
     if verdicts.is_empty() {
-        return Err(OperateError::Choice(
-            "there is no such mirror; truemirror list shows all mirrors".to_owned(),
-        ));
+        return Err(OperateError::no_such_mirror());
     }
     Ok(Status::new(verdicts, process_error))
 }

@@ -15,6 +15,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{BeginSwitchRequest, MirrorResponse, StopMirrorTopicsRequest};
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
+use super::applications;
 use super::arguments::SwitchFlags;
 use super::clusters::Clusters;
 use super::consent::Consent;
@@ -23,6 +24,7 @@ use super::epochs;
 use super::findings::{self, CLUSTER_TIMEOUT};
 use super::follow::{done_text, follow};
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
+use super::split;
 use super::target::Target;
 use super::writable::WritableWait;
 
@@ -157,6 +159,9 @@ impl SwitchCommand<'_> {
         let mut result = result.map_err(|error| self.consent.refusal(error))?;
         if !is_running(&result) && !result.topics.is_empty() {
             print(&self.dry_run_text(&result))?;
+            if !flags.topics.all {
+                print(&Box::pin(self.split_warning(&result.topics)).await)?;
+            }
             if flags.raise_epochs {
                 print(&Box::pin(epochs::forecast(self.server, mirror, &self.selection)).await)?;
             }
@@ -184,6 +189,20 @@ impl SwitchCommand<'_> {
             self.announce_and_follow(&result, verdict).await
         } else {
             self.end_without_topics(result, verdict).await
+        }
+    }
+
+    async fn split_warning(&self, moving: &[Arc<str>]) -> String {
+        let listener = ServerArgs {
+            timeout: CALL_TIMEOUT,
+            ..self.server.clone()
+        };
+        match applications::request(&listener, Some(self.mirror)).await {
+            Ok(mirrors) => mirrors
+                .iter()
+                .map(|mirror| split::warning(mirror, moving, self.clusters))
+                .collect(),
+            Err(error) => split::unknown(&error.first_line()),
         }
     }
 

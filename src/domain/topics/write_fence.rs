@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::read_only::rule;
 use crate::access::acls::{AclRule, Operation, ResourceType};
 use crate::access::authorizer::{Acls, CLUSTER_NAME, EVERYBODY, allows};
+use crate::names::abridged;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
 
@@ -98,6 +99,22 @@ impl ClusterAcls {
     /// True if an ACL denies Write on exactly this topic to all users.
     pub fn has_fence(&self, topic: &Arc<str>) -> bool {
         self.on_topic(topic).contains(&&rule(topic))
+    }
+
+    /// The sentence about the principals other than `own` that an ACL allows to write to `topics`.
+    pub fn writers_in_words(&self, topics: &[Arc<str>], own: Option<&str>) -> Option<String> {
+        let writers = topics
+            .iter()
+            .flat_map(|topic| allowed(&self.on_topic(topic), &[Operation::Write]));
+        let others = writers.filter(|principal| Some(&**principal) != own);
+        let names: BTreeSet<_> = others.map(|principal| format!("{principal:?}")).collect();
+
+        (!names.is_empty()).then(|| {
+            format!(
+                "ACLs allow Write to {}",
+                abridged(&Vec::from_iter(names), 10)
+            )
+        })
     }
 
     /// The other writers of a topic. Processes can have different principals, and brokers can map

@@ -13,9 +13,10 @@ use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::listing::{groups_with_members, read_all_groups};
+use truemirror_kafka::consumer_groups::readers::{active_groups, members_in_words};
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::transactions;
+use truemirror_sync::access::denials::Denials;
 use truemirror_wire::api::producers::ProducerState;
 
 use super::context::Switcher;
@@ -63,6 +64,10 @@ impl Switcher {
             self.groups_with_members(&context.destination, topics),
         );
 
+        let has_writes = [&writes, &producers]
+            .into_iter()
+            .flatten()
+            .any(|lines| !lines.is_empty());
         let sections = [
             ("writes".to_owned(), writes),
             ("producers".to_owned(), producers),
@@ -78,6 +83,10 @@ impl Switcher {
                 Ok(section) => lines.extend(section),
                 Err(reason) => lines.push(format!("{subject} unknown: {reason}")),
             }
+        }
+
+        if has_writes {
+            lines.extend(self.allowed_writers(topics).await);
         }
 
         let not_begun = partitions
@@ -104,6 +113,18 @@ impl Switcher {
         Ok(lines)
     }
 
+    /// Kafka does not say who a producer is, but its ACLs name the candidates.
+    async fn allowed_writers(&self, topics: &[Arc<str>]) -> Option<String> {
+        let context = self.context();
+        let denials = Denials {
+            cluster: &context.source,
+            timeout: context.request_timeout,
+        };
+        let acls = denials.all_acls().await.ok()?;
+
+        acls.writers_in_words(topics, context.source.tools().own_principal().as_deref())
+    }
+
     async fn growing_topics(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
         let read_log_ends =
@@ -124,7 +145,7 @@ impl Switcher {
         Ok(producer_lines(states_by_partition, now_ms))
     }
 
-    /// The groups with members that have commits in these sorted topics.
+    /// The groups with members that read these sorted topics.
     async fn groups_with_members(
         &self,
         cluster: &Cluster,
@@ -132,29 +153,21 @@ impl Switcher {
     ) -> Result<Vec<String>, String> {
         let name = cluster.name();
         let request_timeout = self.context().request_timeout;
-        let reading = async {
-            let active = groups_with_members(cluster, request_timeout).await?;
-            read_all_groups(cluster, &|group| active.contains(group), request_timeout).await
-        };
-        let groups = reading.await.map_err(|error| error.to_string())?;
+        let groups = active_groups(cluster, &|_| true, request_timeout).await;
 
         let mut lines = Vec::new();
-        for (group, offsets) in groups.offsets {
-            let consumed_topics: BTreeSet<_> = offsets
-                .unwrap_or_default()
-                .into_keys()
-                .map(|partition| partition.topic)
-                .filter(|topic| topics.binary_search(topic).is_ok())
-                .collect();
-            if !consumed_topics.is_empty() {
-                let group = in_prose(&group);
+        for (group, active) in groups.map_err(|error| error.to_string())? {
+            let mut consumed = active.topics().clone();
+            consumed.retain(|topic| topics.binary_search(topic).is_ok());
+            if !consumed.is_empty() {
                 lines.push(format!(
-                    "group {group} has members at {name}: {}",
-                    in_words(&consumed_topics)
+                    "group {} has members at {name}: {} ({})",
+                    in_prose(&group),
+                    in_words(&consumed),
+                    members_in_words(&active.members)
                 ));
             }
         }
-        lines.sort();
         Ok(lines)
     }
 }

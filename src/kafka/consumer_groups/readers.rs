@@ -14,12 +14,14 @@ use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::names::abridged;
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL, decode};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::describe_groups;
+use crate::cluster::tools::in_prose;
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 use crate::consumer_groups::listing::{IncompleteListing, check_coverage};
@@ -30,6 +32,62 @@ use crate::network::connection::{Connection, RequestError};
 
 /// For each topic that groups read, one of these groups.
 pub type Readers = BTreeMap<Arc<str>, Arc<str>>;
+
+/// The most members that a sentence names.
+const NAMED_MEMBERS: usize = 3;
+
+/// A group that has members.
+#[derive(Clone, Debug, Default)]
+pub struct ActiveGroup {
+    /// Empty for a share group or a streams group.
+    pub members: Vec<Member>,
+    assigned: BTreeSet<Arc<str>>,
+    committed: BTreeSet<Arc<str>>,
+}
+
+impl ActiveGroup {
+    /// The assigned topics. During a rebalance there are none, so the committed offsets count.
+    pub fn topics(&self) -> &BTreeSet<Arc<str>> {
+        if self.assigned.is_empty() {
+            &self.committed
+        } else {
+            &self.assigned
+        }
+    }
+}
+
+pub type ActiveGroups = BTreeMap<Arc<str>, ActiveGroup>;
+
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub client_id: String,
+    pub host: String,
+}
+
+impl Member {
+    fn new(client_id: &str, host: &str) -> Self {
+        Self {
+            client_id: client_id.to_owned(),
+            host: host.trim_start_matches('/').to_owned(),
+        }
+    }
+}
+
+pub fn members_in_words(members: &[Member]) -> String {
+    if members.is_empty() {
+        return "unnamed members".to_owned();
+    }
+
+    let names = members.iter().map(|member| {
+        format!(
+            "{} from {}",
+            in_prose(&member.client_id),
+            in_prose(&member.host)
+        )
+    });
+    let distinct = BTreeSet::from_iter(names);
+    abridged(&Vec::from_iter(distinct), NAMED_MEMBERS)
+}
 
 /// Why the readers are unknown, so that any topic may have one. The text includes all causes.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -63,17 +121,31 @@ impl From<RequestError> for CoordinatorError {
 /// The readers of all topics. Fails unless every broker describes all of its groups.
 #[truemirror_host::boxed]
 pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Readers, ReadersError> {
+    let mut readers = Readers::new();
+    for (name, group) in active_groups(cluster, &|_| true, timeout).await? {
+        let topics = group.assigned.into_iter().chain(group.committed);
+        readers.extend(topics.map(|topic| (topic, Arc::clone(&name))));
+    }
+    Ok(readers)
+}
+
+/// The selected groups that have members. Fails unless every broker describes them.
+#[truemirror_host::boxed]
+pub async fn active_groups(
+    cluster: &Cluster,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+    timeout: Duration,
+) -> Result<ActiveGroups, ReadersError> {
     let leaders = cluster.leaders();
     let mut requests = Vec::new();
     for broker in leaders.brokers.keys() {
-        requests.push(readers_at(cluster, *broker, timeout));
+        requests.push(readers_at(cluster, *broker, is_selected, timeout));
     }
     if requests.is_empty() {
         return Err(ReadersError::NoBroker);
     }
     let responses = join_all(requests).await;
-
-    let mut readers = Readers::new();
+    let mut readers = ActiveGroups::new();
     for (&broker, response) in leaders.brokers.keys().zip(responses) {
         match response {
             Ok(at_broker) => readers.extend(at_broker),
@@ -91,7 +163,7 @@ pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Read
 
 /// The groups that may have members, by their protocol, because each needs other requests.
 #[derive(Default)]
-struct ActiveGroups {
+struct ByProtocol {
     classic: Vec<Arc<str>>,
     /// Groups with the consumer protocol of KIP-848.
     kip_848: Vec<Arc<str>>,
@@ -99,7 +171,7 @@ struct ActiveGroups {
     shares: Vec<Arc<str>>,
 }
 
-impl ActiveGroups {
+impl ByProtocol {
     fn among(listed_groups: Vec<ListedGroup>, knows_shares: bool) -> Self {
         let mut active = Self::default();
         for listed in listed_groups {
@@ -125,15 +197,17 @@ impl ActiveGroups {
 async fn readers_at(
     cluster: &Cluster,
     broker: BrokerId,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
     timeout: Duration,
-) -> Result<Readers, CoordinatorError> {
+) -> Result<ActiveGroups, CoordinatorError> {
     let connection = cluster.broker(broker, Lane::Groups).await;
     let connection = connection.map_err(|error| CoordinatorError::Call(error.into()))?;
     let listed = list_groups(&connection, timeout).await;
-    let listed = listed.map_err(CoordinatorError::Call)?;
-    let active = ActiveGroups::among(listed, knows_share_groups(&connection));
+    let mut listed = listed.map_err(CoordinatorError::Call)?;
+    listed.retain(|group| is_selected(&group.group_id));
+    let active = ByProtocol::among(listed, knows_share_groups(&connection));
 
-    let mut readers = Readers::new();
+    let mut readers = ActiveGroups::new();
     let mut committing_groups = active.streams;
     for groups in active.classic.chunks(GROUPS_AT_ONCE) {
         for group in describe_groups(&connection, groups, timeout).await? {
@@ -143,8 +217,16 @@ async fn readers_at(
             // The group of truemirror's own processes owns partitions too, but reads none.
             let is_of_truemirror = group.protocol_data.as_str() == PROTOCOL;
             if !group.members.is_empty() && !is_of_truemirror {
-                let topics = assigned_topics(&group).into_iter();
-                readers.extend(topics.map(|topic| (topic, Arc::clone(&name))));
+                let members = group
+                    .members
+                    .iter()
+                    .map(|member| Member::new(&member.client_id, &member.client_host));
+                let reader = ActiveGroup {
+                    members: members.collect(),
+                    assigned: assigned_topics(&group),
+                    committed: BTreeSet::new(),
+                };
+                readers.insert(Arc::clone(&name), reader);
                 committing_groups.push(name);
             }
         }
@@ -160,7 +242,10 @@ async fn readers_at(
     commits.extend(read_share_offsets(cluster, broker, &active.shares, timeout).await);
     for (group, offsets) in commits {
         let partitions = unless_refused(&group, offsets)?.into_keys();
-        readers.extend(partitions.map(|partition| (partition.topic, Arc::clone(&group))));
+        let reader = readers.entry(group).or_default();
+        reader
+            .committed
+            .extend(partitions.map(|partition| partition.topic));
     }
     Ok(readers)
 }
@@ -192,18 +277,22 @@ async fn kip_848_readers(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
-) -> Result<Readers, CoordinatorError> {
+) -> Result<ActiveGroups, CoordinatorError> {
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(groups.iter().map(|group| text(group)).collect());
     let response = connection.call(&request, timeout).await?;
 
-    let mut readers = Readers::new();
+    let mut readers = ActiveGroups::new();
     for group in response.groups {
         let name: Arc<str> = group.group_id.as_str().into();
         unless_refused(&name, ErrorCode(group.error_code).ok())?;
+        let reader = readers.entry(name).or_default();
         for member in &group.members {
+            reader
+                .members
+                .push(Member::new(&member.client_id, &member.client_host));
             for assigned in &member.assignment.topic_partitions {
-                readers.insert(assigned.topic_name.as_str().into(), Arc::clone(&name));
+                reader.assigned.insert(assigned.topic_name.as_str().into());
             }
         }
     }

@@ -219,6 +219,7 @@ pub async fn describe(args: &DescribeArgs) -> Result<bool, OperateError> {
         mirror: args.mirror.clone(),
         topics: args.topics.clone(),
         failed: args.failed,
+        groups: false,
         watch: args.watch,
         json: args.json,
         verbose: true,

@@ -13,6 +13,7 @@ use super::failovers::{
     AbandonSourceRequest, BeginSwitchRequest, DescribeCopiesRequest, DescribeSignsRequest,
     DescribeStopsRequest,
 };
+use super::migration::DescribeApplicationsRequest;
 use super::permits::PermitRepairsRequest;
 use super::readiness::DescribeReadinessRequest;
 use super::states::{ReadMirrorStatesRequest, WriteMirrorStatesRequest};
@@ -82,6 +83,7 @@ pub trait MirrorRequest: Request {
     }
 }
 
+impl MirrorRequest for DescribeApplicationsRequest {}
 impl MirrorRequest for DescribeClusterMirrorsRequest {}
 impl MirrorRequest for DescribeCopiesRequest {}
 impl MirrorRequest for DescribeReadinessRequest {}

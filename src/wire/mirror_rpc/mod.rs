@@ -10,6 +10,7 @@ mod changing_calls;
 mod commands;
 mod epochs;
 mod failovers;
+mod migration;
 mod permits;
 mod readiness;
 mod removals;
@@ -23,6 +24,7 @@ pub use self::changing_calls::*;
 pub use self::commands::*;
 pub use self::epochs::*;
 pub use self::failovers::*;
+pub use self::migration::*;
 pub use self::permits::*;
 pub use self::readiness::*;
 pub use self::removals::*;
@@ -95,4 +97,5 @@ mirror_responses! {
     DescribeSignsResponse
     ReportCommandResponse
     PermitRepairsResponse
+    DescribeApplicationsResponse
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{PairStatus, Status};
-use truemirror_http::{Access, VerdictsSource};
+use truemirror_http::{Access, ReportSource};
 
 use super::status_page::{healthy, served_with};
 use crate::support::browser::{PHONE, commands, document_with, shown, text};
@@ -71,7 +71,7 @@ impl Site {
 
     async fn open(&self, browser_flags: &[&str]) -> String {
         let report = json!({ "mirrors": [self.copying, self.idle] }).to_string();
-        let verdicts: VerdictsSource =
+        let verdicts: ReportSource =
             Arc::new(move || Box::pin(std::future::ready(report.clone().into_bytes())));
 
         let status = self.status.clone();

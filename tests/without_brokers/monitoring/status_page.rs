@@ -17,9 +17,7 @@ use truemirror_domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
     PartitionStatus, RecordedMirror, RecordedPartition, Status,
 };
-use truemirror_http::{
-    Access, BearerToken, PeerResponse, Readiness, Sources, VerdictsSource, serve,
-};
+use truemirror_http::{Access, BearerToken, PeerResponse, Readiness, ReportSource, Sources, serve};
 use truemirror_metrics::Metrics;
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -40,11 +38,12 @@ pub(super) async fn served_with(
     status: Status,
     peers: Vec<PeerResponse>,
     access: Access,
-    verdicts: Option<VerdictsSource>,
+    verdicts: Option<ReportSource>,
 ) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let sources = Sources {
+        applications: None,
         metrics: Metrics::new("1").unwrap(),
         refresh: Arc::new(|| ()),
         readiness: Arc::new(Readiness::default),
@@ -435,8 +434,7 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
             "findings": [],
         });
         let report = json!({ "mirrors": [verdict] }).to_string().into_bytes();
-        let verdicts: VerdictsSource =
-            Arc::new(move || Box::pin(std::future::ready(report.clone())));
+        let verdicts: ReportSource = Arc::new(move || Box::pin(std::future::ready(report.clone())));
 
         let (_server, addr) =
             served_with(healthy(1), Vec::new(), Access::default(), Some(verdicts)).await;

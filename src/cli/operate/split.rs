@@ -1,0 +1,113 @@
+//! Says which applications a switch of some topics would split between both clusters. Must not send
+//! requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::names::abridged;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_readiness::applications::Applications;
+
+use super::applications::members;
+use super::clusters::Clusters;
+use super::topics::TopicArgs;
+
+const NAMED_TOPICS: usize = 10;
+
+/// The warning for a switch of the `moving` topics; empty if it splits nothing.
+pub(super) fn warning(
+    applications: &Applications,
+    moving: &[Arc<str>],
+    clusters: &Clusters,
+) -> String {
+    let source = clusters.names().source;
+    let moving: BTreeSet<&str> = moving.iter().map(|name| &**name).collect();
+    let moved = applications
+        .topics
+        .iter()
+        .filter(|topic| clusters.is_destination(topic.active.as_deref()));
+    let moved: BTreeSet<&str> = moved.map(|topic| topic.name.as_str()).collect();
+    let stays = |name: &&str| !moving.contains(name) && !moved.contains(name);
+
+    let mut lines = Vec::new();
+    for error in &applications.errors {
+        lines.push(unknown(error));
+    }
+    for group in &applications.groups {
+        let mut topics = group.topics.iter().map(|topic| topic.name.as_str());
+        let staying: Vec<_> = topics.clone().filter(stays).collect();
+        if !staying.is_empty() && topics.any(|name| moving.contains(name)) {
+            lines.push(format!(
+                "WARNING: group {} ({}) also reads {}, which this switch leaves on {source}\n",
+                in_prose(&group.name),
+                members(group),
+                abridged(&staying, NAMED_TOPICS)
+            ));
+        }
+    }
+
+    let touched = applications
+        .sets
+        .iter()
+        .filter(|set| set.iter().any(|name| moving.contains(name.as_str())));
+    let left_out: BTreeSet<_> = touched
+        .flatten()
+        .map(String::as_str)
+        .filter(stays)
+        .collect();
+    if !left_out.is_empty() {
+        let whole_sets = TopicArgs {
+            topics: moving.union(&left_out).map(ToString::to_string).collect(),
+            all: false,
+        };
+        lines.push(format!(
+            "The same applications use {}. To move them together, run: {}\n",
+            abridged(&Vec::from_iter(left_out), NAMED_TOPICS),
+            clusters.command("switch", &whole_sets)
+        ));
+    }
+    lines.concat()
+}
+
+pub(super) fn unknown(cause: &str) -> String {
+    format!("WARNING: it is unknown which applications this switch splits: {cause}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn warning_for(moving: &[&str]) -> String {
+        let applications = json!({
+            "topics": [{"name": "moved", "active": "us"}],
+            "groups": [
+                {"name": "report", "topics": [{"name": "orders"}, {"name": "payments"}]},
+                {"name": "shop", "topics": [{"name": "moved"}, {"name": "orders"}]},
+            ],
+            "sets": [["moved", "orders", "payments"], ["a", "b"]],
+        });
+        let moving: Vec<Arc<str>> = moving.iter().copied().map(Arc::from).collect();
+        warning(
+            &serde_json::from_value(applications).unwrap(),
+            &moving,
+            &Clusters::example(),
+        )
+    }
+
+    #[test]
+    fn an_idle_group_with_a_staying_topic_gets_the_command_for_its_set() {
+        assert_eq!(
+            warning_for(&["orders"]),
+            "WARNING: group report (idle) also reads payments, which this switch leaves on eu\n\
+             The same applications use payments. To move them together, run: truemirror switch \
+             --to us --topics 'orders,payments'\n"
+        );
+    }
+
+    #[test]
+    fn the_rest_of_a_set_moves_without_a_warning() {
+        assert_eq!(warning_for(&["orders", "payments"]), "");
+    }
+}

@@ -1,0 +1,4 @@
+//! The decisions of a migration, in which topics move to the other cluster in several switches.
+
+pub mod positions;
+pub mod sets;

@@ -1,0 +1,130 @@
+//! Finds the topics that should move together: those that share a group, and the internal topics of
+//! one Kafka Streams application. Must not know the active cluster of a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::topics::applications::{Application, application_of};
+
+type Names = BTreeSet<Arc<str>>;
+
+/// Kafka Streams puts these words after the `application.id` in the names that it generates.
+const GENERATED_NAMES: [&str; 2] = ["-KSTREAM-", "-KTABLE-"];
+
+/// Divides `topics` into sets, in the order of their first topics. `groups` has the topics that
+/// each group reads.
+pub fn topic_sets(topics: &Names, groups: &BTreeMap<Arc<str>, Names>) -> Vec<Names> {
+    let mut by_application = topics_by_application(topics, groups);
+    let mut users: BTreeMap<Arc<str>, Names> = BTreeMap::new();
+    for (application, used) in &by_application {
+        for topic in used {
+            users
+                .entry(Arc::clone(topic))
+                .or_default()
+                .insert(Arc::clone(application));
+        }
+    }
+
+    let mut unassigned = topics.clone();
+    let mut sets = Vec::new();
+    while let Some(first) = unassigned.pop_first() {
+        let mut set = Names::new();
+        let mut to_visit = vec![first];
+        while let Some(topic) = to_visit.pop() {
+            for application in users.remove(&topic).unwrap_or_default() {
+                let used = by_application.remove(&application).unwrap_or_default();
+                to_visit.extend(used.into_iter().filter(|name| unassigned.remove(name)));
+            }
+            set.insert(topic);
+        }
+        sets.push(set);
+    }
+    sets
+}
+
+/// Adds each internal topic of Kafka Streams to the group with the name of its `application.id`.
+fn topics_by_application(
+    topics: &Names,
+    groups: &BTreeMap<Arc<str>, Names>,
+) -> BTreeMap<Arc<str>, Names> {
+    let internal = topics
+        .iter()
+        .filter(|name| application_of(name) == Some(Application::Streams));
+    let mut by_application = groups.clone();
+
+    // The group of an application that has not run for a week has expired.
+    for topic in internal.clone() {
+        if let Some((id, _)) = GENERATED_NAMES
+            .iter()
+            .find_map(|word| topic.split_once(word))
+        {
+            by_application.entry(id.into()).or_default();
+        }
+    }
+
+    for topic in internal {
+        let mut longest_first = topic
+            .rmatch_indices('-')
+            .filter_map(|(end, _)| topic.get(..end));
+        if let Some(id) = longest_first.find(|id| by_application.contains_key(*id)) {
+            by_application
+                .entry(id.into())
+                .or_default()
+                .insert(Arc::clone(topic));
+        }
+    }
+    by_application
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sets(topics: &str, groups: &[(&str, &str)]) -> Vec<String> {
+        let names = |text: &str| text.split(' ').map(Arc::from).collect::<Names>();
+        let groups = groups
+            .iter()
+            .map(|(group, read)| (Arc::from(*group), names(read)));
+
+        let sets = topic_sets(&names(topics), &groups.collect());
+        sets.into_iter()
+            .map(|set| Vec::from_iter(set).join(" "))
+            .collect()
+    }
+
+    #[test]
+    fn groups_join_topics_across_several_steps() {
+        assert_eq!(
+            sets("a b c d", &[("one", "a d"), ("two", "d b")]),
+            ["a b d", "c"]
+        );
+    }
+
+    #[test]
+    fn a_topic_that_is_not_mirrored_joins_nothing() {
+        assert_eq!(
+            sets("a b", &[("one", "a other"), ("two", "b other")]),
+            ["a", "b"]
+        );
+    }
+
+    #[test]
+    fn a_changelog_belongs_to_the_longest_application_id() {
+        let groups = [("shop", "a"), ("shop-stats", "b")];
+
+        assert_eq!(
+            sets(
+                "a b shop-carts-changelog shop-stats-sums-changelog",
+                &groups
+            ),
+            ["a shop-carts-changelog", "b shop-stats-sums-changelog"]
+        );
+    }
+
+    #[test]
+    fn internal_topics_stay_together_after_their_group_has_expired() {
+        let topics = "app-KSTREAM-MAP-01-repartition app-sums-changelog";
+
+        assert_eq!(sets(topics, &[]), [topics]);
+    }
+}
