@@ -44,6 +44,7 @@ mod in_memory;
 mod listings;
 mod log;
 pub mod messages;
+mod migration;
 mod model;
 mod pairing;
 mod partitions;

@@ -9,6 +9,7 @@ use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
 use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
 use crate::failback::paired_acls::PairedAcls;
 use crate::groups::config_changes;
+use crate::migration::acls::ActiveTopics;
 use crate::side::BySide;
 use crate::topics::desired::{ConfigChange, Values};
 use crate::topics::read_only::is_probe;
@@ -22,6 +23,8 @@ pub struct AclFacts<'f> {
     pub claims: &'f AclClaims,
     /// Set if the mirror takes turns with its pair.
     pub paired: Option<PairedAcls>,
+    /// By the records of this mirror alone. A pair has them from its plan.
+    pub active_topics: ActiveTopics,
 }
 
 /// The result still has write fences and ACLs that other mirrors claim, because the job must read
@@ -45,6 +48,7 @@ pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -
         .intersection(destination)
         .filter(|rule| is_selected(rule));
     facts.claims.join(existing, &owned, &mut changes);
+    facts.active_topics.restrict(&mut changes, &owned);
     changes
 }
 

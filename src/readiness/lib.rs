@@ -19,6 +19,7 @@ mod failures;
 mod first_copy;
 mod foreign_writes;
 mod hidden_topics;
+mod kept_acls;
 mod last_command;
 mod late_start;
 pub mod loss;

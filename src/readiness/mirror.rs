@@ -317,6 +317,7 @@ impl MirrorView<'_> {
         verdict.comparison = Some(comparison);
 
         findings.extend(self.rights_findings(&moving).await);
+        findings.extend(self.kept_acls_finding());
         findings.extend(self.task_findings().await);
         findings.extend(self.late_start_finding(&moving).await);
         findings.extend(self.size_limit_findings().await);

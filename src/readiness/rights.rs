@@ -94,11 +94,13 @@ impl MirrorView<'_> {
         }
 
         let filter = &self.inspector.mirror.acls.filter;
+        let active_topics = self.active_topics();
+        let copied = self.copied_acls();
         let authorizers = after_switch(
             source_acls,
             destination_acls,
             &fences,
-            |rule| filter.matches(rule),
+            |rule| filter.matches(rule) && active_topics.may_create(rule, copied.contains(rule)),
             settings.clone().map(Option::unwrap_or_default),
         );
         let comparison = self.compare(topics, authorizers.as_ref(), access);

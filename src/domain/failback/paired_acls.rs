@@ -4,31 +4,23 @@
 //! cluster lacks was revoked there.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::planner::Plan;
-use super::snapshot::Direction;
-use crate::access::acls::{AclChanges, AclRule, PatternType, ResourceType};
+use crate::access::acls::{AclChanges, AclRule};
+use crate::migration::acls::ActiveTopics;
 use crate::side::BySide;
 use crate::topics::write_fence::is_denial;
 
 pub struct PairedAcls {
-    /// The topics that clients use at each cluster.
-    active_topics: BySide<BTreeSet<Arc<str>>>,
+    active_topics: ActiveTopics,
     /// The ACLs that the other mirror has recorded.
     theirs: BTreeSet<AclRule>,
 }
 
 impl PairedAcls {
-    /// A topic in a conflict has no active side.
     pub fn new(plan: &Plan, theirs: BTreeSet<AclRule>) -> Self {
-        let topics_at = |direction| plan.topics_at(direction).cloned().collect();
-        let active_topics = BySide {
-            source: topics_at(Direction::Source),
-            destination: topics_at(Direction::Destination),
-        };
         Self {
-            active_topics,
+            active_topics: plan.active_topics(),
             theirs,
         }
     }
@@ -36,17 +28,15 @@ impl PairedAcls {
     /// Whether the source and the destination decide about an ACL. Each active cluster decides
     /// about an ACL without a topic of the pair.
     fn deciders(&self, rule: &AclRule) -> BySide<bool> {
-        let has_topic_of_rule = self.active_topics.as_ref().map(|topics| {
-            let first_candidate = topics.range(Arc::clone(&rule.resource_name)..).next();
-            first_candidate.is_some_and(|name| rule.is_about_topic(name))
-        });
-
-        let is_for_all = rule.pattern_type == PatternType::Literal && &*rule.resource_name == "*";
-        let names_topics = rule.resource_type == ResourceType::Topic && !is_for_all;
-        if names_topics && (has_topic_of_rule.source || has_topic_of_rule.destination) {
-            return has_topic_of_rule;
+        let covered = self.active_topics.covered_by(rule);
+        if covered.source || covered.destination {
+            return covered;
         }
-        self.active_topics.as_ref().map(|topics| !topics.is_empty())
+
+        self.active_topics
+            .by_side
+            .as_ref()
+            .map(|topics| !topics.is_empty())
     }
 
     /// Like [`AclChanges::between`]. `own` also has existing ACLs.
@@ -99,6 +89,8 @@ impl PairedAcls {
                 _ => {}
             }
         }
+
+        self.active_topics.restrict(&mut changes, owned);
         changes
     }
 }
@@ -116,16 +108,18 @@ mod tests {
             ([true, false, false], ["create own", "", "create"]),
             ([true, false, true], ["create own", "", ""]),
             ([true, true, false], ["own", "", "own"]),
-            ([false, true, true], ["remove", "", "remove"]),
+            ([false, true, true], ["remove", "", ""]),
             ([false, true, false], [""; 3]),
         ] {
             let found = ["ours", "theirs", "*"].map(|name| {
                 let [source, destination, theirs] =
                     facts.map(|has| BTreeSet::from_iter(has.then(|| example_rule(name))));
                 let pair = PairedAcls {
-                    active_topics: BySide {
-                        source: ["ours".into()].into(),
-                        destination: ["theirs".into()].into(),
+                    active_topics: ActiveTopics {
+                        by_side: BySide {
+                            source: ["ours".into()].into(),
+                            destination: ["theirs".into()].into(),
+                        },
                     },
                     theirs,
                 };

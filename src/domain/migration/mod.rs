@@ -1,4 +1,5 @@
 //! The decisions of a migration, in which topics move to the other cluster in several switches.
 
+pub mod acls;
 pub mod positions;
 pub mod sets;

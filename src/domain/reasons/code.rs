@@ -105,6 +105,7 @@ codes! {
     OffsetsDiffer = "offsets-differ",
     SettingsDiffer = "settings-differ",
     NotConfigured = "not-configured",
+    AclsKept = "acls-kept",
 }
 
 impl Code {

@@ -269,6 +269,13 @@ impl Code {
                 ..usual
             },
 
+            // Findings of a migration.
+            Self::AclsKept => Rules {
+                in_check: InCheck::NoRow,
+                is_logged: true,
+                ..usual
+            },
+
             Self::RecordsMissing
             | Self::OldFormat
             | Self::RecordsDiffer

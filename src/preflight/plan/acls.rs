@@ -72,6 +72,9 @@ fn changes(
         recorded: pair.states.copied_acls(&mirror),
         returning: returning.unwrap_or_default(),
         claims: &claims,
+        active_topics: pair
+            .states
+            .active_topics(&mirror, &pair.mirror.topics.filter.prefix),
         paired: pairing.and_then(Pairing::acls),
     };
     let mut changes = acl_step(facts, |rule| pair.mirror.acls.filter.matches(rule));

@@ -147,8 +147,11 @@ impl AclCopy {
         let recorded = self.context.states.copied_acls_here(mirror).await?;
         let returning = self.returning_acls().await?;
 
-        let claims = self.context.states.model().acl_claims(&self.context.mirror);
+        let model = self.context.states.model();
+        let claims = model.acl_claims(&self.context.mirror);
         let facts = AclFacts {
+            active_topics: model
+                .active_topics(&self.context.mirror, self.context.source.view().prefix()),
             acls: &acls,
             recorded,
             returning,
@@ -369,7 +372,7 @@ impl AclCopy {
             }
             self.create(connection, rules, stats).await?;
 
-            // While both clusters of a pair are active, an ACL is recorded only once it exists.
+            // While both clusters have active topics, an ACL is recorded only once it exists.
             if stats.refused == 0 {
                 self.own(owned_afterwards).await?;
             }
@@ -456,7 +459,7 @@ impl AclCopy {
         for (rule, response) in rules.iter().zip(responses) {
             match response {
                 Ok(()) => {
-                    debug!(mirror = %self.context.mirror, %rule, "ACL removed");
+                    info!(mirror = %self.context.mirror, rule = rule.to_string(), "ACL removed");
                     removed += 1;
                     gone.push(rule.clone());
                 }

@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use super::direction::{Phase, Position, Positions};
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
+use crate::migration::acls::ActiveTopics;
 use crate::side::{BySide, Side};
 use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
 use crate::state_topic::values::TopicValue;
@@ -184,6 +185,16 @@ impl Plan {
         let topics = self.topics.iter();
         topics
             .filter_map(move |(name, topic)| (topic.next_direction() == direction).then_some(name))
+    }
+
+    /// A topic in a conflict has no active cluster.
+    pub fn active_topics(&self) -> ActiveTopics {
+        let topics_at = |direction| self.topics_at(direction).cloned().collect();
+        let by_side = BySide {
+            source: topics_at(Direction::Source),
+            destination: topics_at(Direction::Destination),
+        };
+        ActiveTopics { by_side }
     }
 
     /// True if the mirror would begin with this topic of the source, which can be newer than the

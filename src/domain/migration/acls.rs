@@ -1,0 +1,216 @@
+//! Keeps the source from changing the permissions of applications that have moved to the
+//! destination. Must not compute the changes of a round: `job_steps` does.
+//!
+//! An ACL of a group or a transactional id does not say which topics its application uses. While
+//! both clusters have active topics, such an ACL may be granted from the other cluster, but it is
+//! never taken away from there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::access::acls::{AclChanges, AclRule, PatternType, Permission, ResourceType};
+use crate::side::BySide;
+
+/// The topics that applications use on each cluster.
+#[derive(Clone, Debug, Default)]
+pub struct ActiveTopics {
+    pub by_side: BySide<BTreeSet<Arc<str>>>,
+}
+
+/// The applications that an ACL may belong to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Users {
+    Staying,
+    Moved,
+    Both,
+}
+
+impl ActiveTopics {
+    /// Whether each cluster has an active topic that the ACL applies to. An ACL of another resource
+    /// counts for all topics.
+    pub(crate) fn covered_by(&self, rule: &AclRule) -> BySide<bool> {
+        let names_topics = rule.resource_type == ResourceType::Topic && !is_wildcard(rule);
+        self.by_side.as_ref().map(|topics| {
+            if !names_topics {
+                return !topics.is_empty();
+            }
+            let first_candidate = topics.range(Arc::clone(&rule.resource_name)..).next();
+            first_candidate.is_some_and(|name| rule.is_about_topic(name))
+        })
+    }
+
+    fn users(&self, rule: &AclRule) -> Users {
+        match self.covered_by(rule) {
+            BySide {
+                destination: false, ..
+            } => Users::Staying,
+            BySide { source: false, .. } => Users::Moved,
+            BySide { .. } => Users::Both,
+        }
+    }
+
+    /// Whether a missing ACL is created on the destination. If it `was_copied` before, an
+    /// administrator has revoked it there.
+    pub fn may_create(&self, rule: &AclRule, was_copied: bool) -> bool {
+        match self.users(rule) {
+            Users::Staying => true,
+            Users::Moved => false,
+            Users::Both => !was_copied && rule.permission == Permission::Allow,
+        }
+    }
+
+    /// Drops the changes that the source may no longer make. `copied` has the recorded ACLs.
+    pub(crate) fn restrict(&self, changes: &mut AclChanges, copied: &BTreeSet<AclRule>) {
+        let is_staying = |rule: &AclRule| self.users(rule) == Users::Staying;
+
+        // A record without its ACL would look like a revocation, so it must follow the creation.
+        changes
+            .own
+            .retain(|rule| is_staying(rule) || !changes.create.contains(rule));
+        changes
+            .create
+            .retain(|rule| self.may_create(rule, copied.contains(rule)));
+        changes.remove.retain(is_staying);
+    }
+
+    /// The revocations on the source that do not reach the destination, although they may be meant
+    /// for a staying application.
+    pub fn withheld<'a>(
+        &self,
+        acls: BySide<&'a BTreeSet<AclRule>>,
+        copied: &BTreeSet<AclRule>,
+    ) -> Withheld<'a> {
+        let is_in_doubt =
+            |rule: &&AclRule| self.users(rule) != Users::Staying && !names_one_topic(rule);
+        let removed = acls
+            .destination
+            .difference(acls.source)
+            .filter(|rule| copied.contains(rule));
+        let denials = acls
+            .source
+            .difference(acls.destination)
+            .filter(|rule| rule.permission == Permission::Deny && !copied.contains(rule));
+
+        Withheld {
+            removals: removed.filter(is_in_doubt).collect(),
+            denials: denials.filter(is_in_doubt).collect(),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Withheld<'a> {
+    /// Copied ACLs that the source no longer has.
+    pub removals: Vec<&'a AclRule>,
+    /// New ACLs of the source that deny an operation.
+    pub denials: Vec<&'a AclRule>,
+}
+
+fn is_wildcard(rule: &AclRule) -> bool {
+    rule.pattern_type == PatternType::Literal && &*rule.resource_name == "*"
+}
+
+fn names_one_topic(rule: &AclRule) -> bool {
+    rule.resource_type == ResourceType::Topic
+        && rule.pattern_type == PatternType::Literal
+        && !is_wildcard(rule)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::acls::example_rule;
+
+    fn between_waves() -> ActiveTopics {
+        let by_side = BySide {
+            source: ["payments".into()].into(),
+            destination: ["orders".into()].into(),
+        };
+        ActiveTopics { by_side }
+    }
+
+    fn rules() -> BTreeSet<AclRule> {
+        let prefixed = |name| AclRule {
+            pattern_type: PatternType::Prefixed,
+            ..example_rule(name)
+        };
+        let group = AclRule {
+            resource_type: ResourceType::Group,
+            ..example_rule("group")
+        };
+        let literal = ["*", "orders", "payments"].map(example_rule);
+        literal
+            .into_iter()
+            .chain([prefixed("ord"), prefixed("pay"), group])
+            .collect()
+    }
+
+    fn names<'r>(rules: impl IntoIterator<Item = &'r AclRule>) -> Vec<&'r str> {
+        rules.into_iter().map(|rule| &*rule.resource_name).collect()
+    }
+
+    fn changes(
+        source: &BTreeSet<AclRule>,
+        destination: &BTreeSet<AclRule>,
+        copied: &BTreeSet<AclRule>,
+    ) -> AclChanges {
+        let mut changes = AclChanges::between(source, destination, copied, |_| true);
+        between_waves().restrict(&mut changes, copied);
+        changes
+    }
+
+    #[test]
+    fn a_revocation_on_the_source_reaches_only_staying_topics() {
+        let acls = BySide {
+            source: &BTreeSet::new(),
+            destination: &rules(),
+        };
+
+        assert_eq!(
+            names(&changes(acls.source, &rules(), &rules()).remove),
+            ["pay", "payments"]
+        );
+        assert_eq!(
+            names(between_waves().withheld(acls, &rules()).removals),
+            ["*", "ord", "group"]
+        );
+    }
+
+    #[test]
+    fn a_new_permission_is_copied_unless_it_is_only_for_moved_topics() {
+        let changes = changes(&rules(), &BTreeSet::new(), &BTreeSet::new());
+
+        assert_eq!(names(&changes.create), ["*", "pay", "payments", "group"]);
+        assert_eq!(names(&changes.own), ["pay", "payments"]);
+    }
+
+    #[test]
+    fn a_revocation_on_the_destination_is_not_undone() {
+        assert_eq!(
+            names(&changes(&rules(), &BTreeSet::new(), &rules()).create),
+            ["pay", "payments"]
+        );
+    }
+
+    #[test]
+    fn a_new_denial_locks_out_no_moved_application() {
+        let deny = |rule| AclRule {
+            permission: Permission::Deny,
+            ..rule
+        };
+        let none = BTreeSet::new();
+        let acls = BySide {
+            source: &rules().into_iter().map(deny).collect(),
+            destination: &none,
+        };
+
+        assert_eq!(
+            names(&changes(acls.source, &none, &none).create),
+            ["pay", "payments"]
+        );
+        assert_eq!(
+            names(between_waves().withheld(acls, &none).denials),
+            ["*", "ord", "group"]
+        );
+    }
+}
