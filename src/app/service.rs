@@ -162,6 +162,15 @@ impl Sources for View {
         Some(async move { Box::pin(switcher.dry_run(options, result)).await }.boxed())
     }
 
+    fn repeat_switch(
+        &self,
+        mirror: &str,
+        options: SwitchOptions,
+    ) -> Option<BoxFuture<'static, Vec<String>>> {
+        let switcher = self.mirror(mirror)?.switcher;
+        Some(async move { switcher.repeat(&options).await }.boxed())
+    }
+
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
         let previews = self.mirror(&query.mirror_name)?.previews;
         Some(async move { previews.answer(&query).await }.boxed())

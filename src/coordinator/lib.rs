@@ -95,6 +95,7 @@ use self::handle::{ShardHandle, StateTopicPlace};
 pub use self::in_memory::{InMemory, RequestFate};
 pub use self::listings::Listings;
 use self::log::StateLog;
+pub use self::migration::MigratingPair;
 pub use self::model::{Deletion, ReadModel};
 pub use self::pairing::Pairing;
 use self::pairing::Pairings;

@@ -1,13 +1,19 @@
 //! Reads the records that say how far a migration is. Must not write.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::migration::acls::ActiveTopics;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::group_records::{GroupValue, commits_key};
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::model::ReadModel;
+use super::pairing::Pairing;
 
 impl ReadModel {
     /// The active topics of a mirror that does not take turns with a pair. A copy with a `prefix` is
@@ -31,5 +37,82 @@ impl ReadModel {
             active.by_side[side].insert(topic);
         }
         active
+    }
+
+    #[doc(hidden)]
+    pub fn is_switched(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        self.note(&NoteKind::Switched.of(mirror, topic)).is_some()
+    }
+
+    /// The offset at which a switch has moved a partition between the topics with these `ids`.
+    #[doc(hidden)]
+    pub fn switched_at(
+        &self,
+        mirror: &Arc<str>,
+        name: &TopicPartition,
+        ids: BySide<TopicId>,
+    ) -> Option<i64> {
+        let turn = self.history(&MirrorPartition::new(mirror, &name.topic, name.partition))?;
+        let is_stop_of_topics =
+            turn.log_end.is_some() && turn.ids() == (ids.source, ids.destination);
+        (is_stop_of_topics && self.is_switched(mirror, &name.topic)).then_some(turn.copied_end)
+    }
+
+    /// True if a switch has committed exactly this offset, so the group has not used the partition
+    /// on this cluster since.
+    #[doc(hidden)]
+    pub fn is_offset_of_switch(
+        &self,
+        mirror: &Arc<str>,
+        group: &Arc<str>,
+        name: &TopicPartition,
+        offset: i64,
+    ) -> bool {
+        let key = StateKey::Group {
+            mirror: Arc::clone(mirror),
+            key: commits_key(&name.topic, group),
+        };
+        let is_recorded = self.with_mirror_shard(mirror, |shard| match shard.get(&key) {
+            Some(StateValue::Group(GroupValue::Commits(own))) => {
+                own.offsets.contains(&(name.partition, offset))
+            }
+            Some(_) | None => false,
+        });
+        is_recorded == Some(true) && self.is_switched(mirror, &name.topic)
+    }
+}
+
+/// The other mirror of a pair while it has switched only some of its topics. Groups may still work
+/// on the destination of this mirror then.
+pub struct MigratingPair<'p> {
+    states: &'p ReadModel,
+    mirror: &'p Arc<str>,
+    staying: BTreeSet<Arc<str>>,
+}
+
+impl Pairing {
+    pub fn migrating_pair(&self) -> Option<MigratingPair<'_>> {
+        let mirror = &self.names.pair;
+        let states = self.states_of(mirror)?;
+        let staying = states.unstopped_topics(mirror);
+        (!staying.is_empty()).then_some(MigratingPair {
+            states,
+            mirror,
+            staying,
+        })
+    }
+}
+
+impl MigratingPair<'_> {
+    /// True if this offset on the source is only the copy that a switch has made. The group's real
+    /// position is then still on the destination.
+    pub fn has_copied(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        self.states
+            .is_offset_of_switch(self.mirror, group, name, offset)
+    }
+
+    /// True for a topic that applications use on the destination.
+    pub fn stays(&self, topic: &str) -> bool {
+        self.staying.contains(topic)
     }
 }

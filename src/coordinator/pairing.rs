@@ -416,7 +416,7 @@ impl Pairing {
     }
 
     /// The state topic with the records of one of the two mirrors, if they count.
-    fn states_of(&self, mirror: &Arc<str>) -> Option<&ReadModel> {
+    pub(super) fn states_of(&self, mirror: &Arc<str>) -> Option<&ReadModel> {
         if *mirror == self.names.mirror {
             Some(&self.here)
         } else {

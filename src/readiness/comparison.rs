@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_coordinator::Pairing;
 use truemirror_domain::comparison::{
     Comparison, CopyLog, Difference, GroupFacts, OriginalLog, PartitionFacts, Replicas,
     group_differences, partition_differences,
@@ -61,7 +62,19 @@ impl MirrorView<'_> {
             self.destination.group_offsets(is_wanted),
             self.destination.groups_with_members()
         )?;
-        let at_source = self.source.group_offsets(is_wanted).await?;
+        let mut at_source = self.source.group_offsets(is_wanted).await?;
+
+        // The other mirror of the pair reports the groups that have not moved with their topics.
+        if let Some(pair) = self.pairing.and_then(Pairing::migrating_pair) {
+            for (group, offsets) in &mut at_source {
+                offsets.retain(|name, offset| {
+                    let has_own = at_destination
+                        .get(group)
+                        .is_some_and(|own| own.contains_key(name));
+                    !(has_own && pair.has_copied(group, name, *offset))
+                });
+            }
+        }
 
         let groups = at_source.into_iter().map(|(group, source)| GroupFacts {
             offsets: BySide {

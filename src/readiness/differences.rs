@@ -237,6 +237,10 @@ impl MirrorView<'_> {
             Kind::GroupOnStandby => format!(
                 "stop its consumers on {destination}, or give them another group.id\n{EXCLUDE}"
             ),
+            Kind::OffsetAhead if self.pairing.is_some() => format!(
+                "if the group has not read these records, {set_offsets}\nif it has read them, and \
+                 is to follow its topics to {source}, repeat their switch to copy its offsets"
+            ),
             Kind::OffsetAhead => format!(
                 "if the group has not read these records, {set_offsets}\nif it has moved already, \
                  add it to exclude in [mirror.groups]"

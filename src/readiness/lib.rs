@@ -22,6 +22,7 @@ mod hidden_topics;
 mod kept_acls;
 mod last_command;
 mod late_start;
+mod left_groups;
 pub mod loss;
 mod mirror;
 mod newest_states;
@@ -233,7 +234,9 @@ fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
     }
 
     move_ended_topics_to_leader(&mut verdicts);
+    let has_offsets_left_behind = verdicts.iter().any(|one| one.has(Code::OffsetsLeftBehind));
     for verdict in &mut verdicts {
+        verdict.has_offsets_left_behind = has_offsets_left_behind;
         verdict.findings.sort_by_key(|finding| finding.severity);
     }
     verdicts

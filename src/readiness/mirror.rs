@@ -339,6 +339,9 @@ impl MirrorView<'_> {
             return None;
         }
 
+        if self.is_migrating() {
+            findings.extend(self.left_group_findings().await);
+        }
         if self.source.listing.is_known() {
             verdict.copied = Some(progress.copied());
         }

@@ -54,6 +54,8 @@ pub struct SwitchVerdict {
     pub switch_runs: bool,
     /// See [`crate::Verdict::fences_source`].
     pub fences_source: Option<bool>,
+    /// Groups have gone on reading selected topics on the source after their move.
+    pub carries_offsets: bool,
 }
 
 impl SwitchVerdict {
@@ -74,6 +76,11 @@ impl SwitchVerdict {
         let fences_source = own.and_then(|verdict| verdict.fences_source);
         let switch_runs = report.switch_runs(mirror);
         let mut findings = report.into_findings(mirror, is_selected);
+        let carries_offsets = findings
+            .iter()
+            .any(|finding| finding.is(Code::OffsetsLeftBehind));
+        findings.retain(|finding| !finding.is(Code::OffsetsLeftBehind));
+
         // A switch waits for all records, so no commit is ahead of them afterwards.
         findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
@@ -92,6 +99,7 @@ impl SwitchVerdict {
             is_source_active,
             switch_runs,
             fences_source,
+            carries_offsets,
         }
     }
 

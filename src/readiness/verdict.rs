@@ -260,6 +260,9 @@ pub struct Verdict {
     pub commit_age_seconds: Option<f64>,
     /// The value of `mirror.groups.sync`; `None` for the mirror at the other site.
     pub copies_commits: Option<bool>,
+    /// Groups of this mirror or its pair have newer offsets for a moved topic on its old cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_offsets_left_behind: bool,
     /// The sum of the ends of all copies. Its growth is the rate.
     pub copied: Option<i64>,
     /// The partitions of `topics`; `None` if their states are unknown, or were not asked for.

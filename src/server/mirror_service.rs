@@ -78,6 +78,14 @@ pub trait Sources: Send + Sync {
         result: SwitchResult,
     ) -> Option<BoxFuture<'static, SwitchResult>>;
 
+    /// Copies the offsets of groups that follow their moved topics, within seconds, and returns the
+    /// warnings; `None` if this process does not have the mirror.
+    fn repeat_switch(
+        &self,
+        mirror: &str,
+        options: SwitchOptions,
+    ) -> Option<BoxFuture<'static, Vec<String>>>;
+
     /// Previews the records that a command would remove; `None` if this process does not have the
     /// mirror.
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>>;

@@ -66,7 +66,7 @@ impl MirrorService {
             .begin_switch(&mirror, options.clone(), is_meant, dry_run)
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
-        let result = SwitchResult {
+        let mut result = SwitchResult {
             id: selected.id,
             was_running: selected.was_running,
             topics: selected.topics,
@@ -85,6 +85,13 @@ impl MirrorService {
                 .await?;
         }
 
+        if !dry_run && !result.was_running && result.topics.is_empty() {
+            let repeating = sources
+                .repeat_switch(&mirror, options)
+                .ok_or(Refusal::UnknownMirror)?;
+            result.active = repeating.await.into_iter().map(Arc::from).collect();
+            return Ok(result);
+        }
         if !dry_run || result.was_running || result.topics.is_empty() {
             return Ok(result);
         }

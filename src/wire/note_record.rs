@@ -59,7 +59,7 @@ const ONLY_PLACE: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
 
-const KINDS: [NoteKind; 23] = [
+const KINDS: [NoteKind; 24] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -83,6 +83,7 @@ const KINDS: [NoteKind; 23] = [
     NoteKind::Replicas,
     NoteKind::OtherStateTopic,
     NoteKind::Differences,
+    NoteKind::Switched,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -110,6 +111,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Replicas => 76,
         NoteKind::OtherStateTopic => 77,
         NoteKind::Differences => 78,
+        NoteKind::Switched => 79,
     }
 }
 
@@ -212,6 +214,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::FenceRemoved
         | Note::Acknowledged
         | Note::Chosen
+        | Note::Switched
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
@@ -260,6 +263,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::FenceRemoved => Note::FenceRemoved,
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
+        NoteKind::Switched => Note::Switched,
         NoteKind::CommitsAhead => Note::CommitsAhead,
         NoteKind::FirstEnds => Note::FirstEnds(numbers),
         NoteKind::Repaired => Note::Repaired(numbers),

@@ -59,7 +59,8 @@ wire_struct! {
         stopped: Vec<Arc<str>> [0..],
         /// For a dry run: why the switch would be refused, or null.
         obstacle: Option<Arc<str>> [0..],
-        /// For a dry run: the producers and groups that are active at the source, a line each.
+        /// Lines about the clients on the source. A dry run names those that are active, and a
+        /// switch without topics to move names the groups that it leaves behind.
         active: Vec<Arc<str>> [0..],
     }
 }

@@ -114,6 +114,20 @@ impl Clusters {
         text
     }
 
+    /// The answer to a `switch` whose topics have moved before some of their groups.
+    pub(super) fn only_offsets_move(&self, topic_count: usize) -> String {
+        let BySide {
+            source,
+            destination,
+        } = self.names();
+        format!(
+            "{}{destination} is active already for {}. The switch only copies the offsets that \
+             groups have committed on {source} since.\n",
+            self.prefix(),
+            counted(topic_count, "topic")
+        )
+    }
+
     /// The line with the address of the destination; empty if the process does not give it. Clients
     /// can need another listener, so the line says whose address it is.
     pub(super) fn address(&self) -> String {

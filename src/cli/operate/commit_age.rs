@@ -49,10 +49,11 @@ async fn request_verdict(listener: ServerArgs, mirror: String) -> Option<Verdict
 
 pub(super) fn in_words(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
-    if verdict
-        .findings
-        .iter()
-        .any(|one| one.rules().offsets_differ)
+    if verdict.has_offsets_left_behind
+        || verdict
+            .findings
+            .iter()
+            .any(|one| one.rules().offsets_differ)
     {
         return format!("differ on {standby} for some groups");
     }

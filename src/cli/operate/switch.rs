@@ -258,7 +258,14 @@ impl SwitchCommand<'_> {
             }
         }
 
-        print(&self.clusters.nothing_to_do(result.stopped.len()))?;
+        if verdict.carries_offsets {
+            print(&self.clusters.only_offsets_move(result.stopped.len()))?;
+        } else {
+            print(&self.clusters.nothing_to_do(result.stopped.len()))?;
+        }
+        for warning in &result.active {
+            print(&format!("WARNING: {warning}\n"))?;
+        }
         if self.flags.dry_run {
             return Ok(true);
         }

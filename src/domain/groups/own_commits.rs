@@ -58,6 +58,11 @@ impl Tracker {
         self.record.as_ref()
     }
 
+    /// Makes the next record name the exact offsets, even if the group is busy.
+    pub const fn settle(&mut self) {
+        self.changes = 0;
+    }
+
     /// True if truemirror may replace this commit by a lower offset.
     pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.own_commits.contains(&(partition, offset))

@@ -106,6 +106,8 @@ codes! {
     SettingsDiffer = "settings-differ",
     NotConfigured = "not-configured",
     AclsKept = "acls-kept",
+    GroupLeftBehind = "group-left-behind",
+    OffsetsLeftBehind = "offsets-left-behind",
 }
 
 impl Code {

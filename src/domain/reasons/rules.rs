@@ -270,6 +270,15 @@ impl Code {
             },
 
             // Findings of a migration.
+            Self::GroupLeftBehind => Rules {
+                in_check: InCheck::NoRow,
+                ..usual
+            },
+            Self::OffsetsLeftBehind => Rules {
+                in_check: InCheck::NoRow,
+                offsets_differ: true,
+                ..usual
+            },
             Self::AclsKept => Rules {
                 in_check: InCheck::NoRow,
                 is_logged: true,

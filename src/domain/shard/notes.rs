@@ -139,6 +139,8 @@ impl Draft<'_> {
                 NoteKind::RepairAllowed,
                 NoteKind::Chosen,
                 NoteKind::Returned,
+                // An older version leaves this note at a start. A switch sets it after its stop.
+                NoteKind::Switched,
             ]
         } else {
             &[
@@ -148,6 +150,7 @@ impl Draft<'_> {
                 NoteKind::Stop,
                 NoteKind::ActiveFrom,
                 NoteKind::ExcessBytes,
+                NoteKind::Switched,
             ]
         };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Command, Draft, StopOptions};
+use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
@@ -163,7 +164,12 @@ impl Draft<'_> {
         }
 
         // Only a topic without a record is refused. It has nothing to stop.
-        self.stop_topics(mirror, &topics, options, command);
+        let outcomes = self.stop_topics(mirror, &topics, options, command);
+        for ((topic, _), outcome) in topics.iter().zip(outcomes) {
+            if outcome.is_ok() {
+                self.set_note(mirror, topic, Note::Switched);
+            }
+        }
         true
     }
 

@@ -75,6 +75,9 @@ pub enum Note {
     OtherStateTopic(ShortId),
     /// The persistent differences between both clusters. The key has no topic.
     Differences(NotedDifferences),
+    /// A planned switch has stopped the topic, so both logs were equal then. The records of its
+    /// groups stay, with the exact offsets that the switch has copied.
+    Switched,
 }
 
 impl Note {
@@ -103,6 +106,7 @@ impl Note {
             Self::Replicas(_) => NoteKind::Replicas,
             Self::OtherStateTopic(_) => NoteKind::OtherStateTopic,
             Self::Differences(_) => NoteKind::Differences,
+            Self::Switched => NoteKind::Switched,
         }
     }
 
@@ -216,6 +220,7 @@ pub enum NoteKind {
     Replicas,
     OtherStateTopic,
     Differences,
+    Switched,
 }
 
 impl NoteKind {

@@ -3,20 +3,25 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use truemirror_config::NameFilter;
+use tokio::time::timeout;
+use truemirror_config::{NameFilter, NamePatterns};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
 use truemirror_sync::configs::ConfigSync;
-use truemirror_sync::groups::SwitchRounds;
+use truemirror_sync::groups::{SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
 use truemirror_sync::jobs::context::MirrorContext;
 
 use crate::epochs::missing_right;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
+
+/// The time limit of a repeated switch. It is below that of a forwarded call.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Switches the topics of one mirror. Cheap to clone.
 #[derive(Clone)]
@@ -93,14 +98,75 @@ impl Switcher {
         };
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
-        groups.copy(topics).await.map_err(|error| match error {
-            RoundError::Unreached(what) => {
-                Event::Waiting(format!("a broker does not respond about {what}"))
-            }
-            RoundError::Passing(reason) => Event::Waiting(reason),
-            RoundError::Failed(reason) | RoundError::Said(reason) => {
-                Event::Obstacle(format!("the commits of groups cannot be copied: {reason}"))
-            }
-        })
+        groups.copy(topics).await.map_err(event_of)
+    }
+
+    /// Copies the offsets that the groups of the selected topics have in topics that moved earlier.
+    /// Returns the warnings about groups that are left out.
+    pub(super) async fn carry_late_offsets(
+        &self,
+        options: &SwitchOptions,
+    ) -> Result<Vec<String>, RoundError> {
+        if self.groups.is_none() {
+            return Ok(Vec::new());
+        }
+
+        let context = self.context();
+        let mut patterns = NamePatterns::default();
+        for pattern in &options.patterns {
+            patterns
+                .push(pattern)
+                .map_err(|error| RoundError::Failed(error.to_string()))?;
+        }
+        let recorded = context
+            .states
+            .model()
+            .pick_topics(&context.mirror, |_| Some(()))
+            .into_keys();
+        let selected = recorded
+            .filter(|name| patterns.matches(name))
+            .chain(options.names.clone())
+            .collect();
+
+        late_groups::carry(
+            context,
+            &self.configs.upstream,
+            &self.group_filter,
+            &selected,
+        )
+        .await
+    }
+
+    /// The only work of a switch whose topics have moved already. Returns its warnings: a repeated
+    /// command must succeed even if the source is gone.
+    pub async fn repeat(&self, options: &SwitchOptions) -> Vec<String> {
+        let cause = match timeout(REPEAT_TIMEOUT, self.carry_late_offsets(options)).await {
+            Ok(Ok(warnings)) => return warnings,
+            Ok(Err(
+                RoundError::Unreached(cause)
+                | RoundError::Passing(cause)
+                | RoundError::Failed(cause)
+                | RoundError::Said(cause),
+            )) => cause,
+            Err(_) => "a cluster is not responding".to_owned(),
+        };
+        vec![format!(
+            "the offsets of groups that have stayed on {} are not copied, so repeat the command \
+             before they move: {cause}",
+            self.source_name()
+        )]
+    }
+}
+
+/// What a failed copy of consumer offsets means for a switch.
+pub(super) fn event_of(error: RoundError) -> Event {
+    match error {
+        RoundError::Unreached(what) => {
+            Event::Waiting(format!("a broker does not respond about {what}"))
+        }
+        RoundError::Passing(reason) => Event::Waiting(reason),
+        RoundError::Failed(reason) | RoundError::Said(reason) => {
+            Event::Obstacle(format!("the commits of groups cannot be copied: {reason}"))
+        }
     }
 }

@@ -18,6 +18,7 @@ use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::context::Switcher;
+use super::context::event_of;
 use super::ends::read_ends;
 use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
@@ -246,9 +247,16 @@ impl<'s> SwitchRun<'s> {
         self.last_warnings.extend(fence_warning.flatten());
 
         let jobs = check_failures(failed_jobs, &mut self.last_warnings);
-        match jobs.and(transactions).and(commits) {
-            Ok(()) => Event::Committed,
-            Err(event) => event,
+        if let Err(event) = jobs.and(transactions).and(commits) {
+            return event;
+        }
+
+        match switcher.carry_late_offsets(&self.switch.options).await {
+            Ok(warnings) => {
+                self.last_warnings.extend(warnings);
+                Event::Committed
+            }
+            Err(error) => event_of(error),
         }
     }
 

@@ -124,6 +124,15 @@ async fn remove(
         return Ok(());
     };
 
+    // A group with a topic on the destination may still work there. Its offsets on the source were
+    // only copies, which Kafka expires after a week.
+    if let Some(pairing) = context.states.pairing(&context.mirror)
+        && let Some(pair) = pairing.migrating_pair()
+        && removable.keys().any(|name| pair.stays(&name.topic))
+    {
+        return Ok(());
+    }
+
     // A commit goes only if the source still lacks it, and if the copy is the offset that
     // truemirror has committed. So no progress of a consumer at the destination is lost.
     removable.retain(|name, commit| {

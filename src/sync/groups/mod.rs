@@ -21,6 +21,7 @@ mod idle;
 mod inherited;
 mod invalid_commits;
 mod last_round;
+pub mod late_groups;
 mod offsets;
 mod passed_topics;
 mod read;

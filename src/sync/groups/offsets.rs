@@ -2,7 +2,7 @@
 //! offsets to check, which to commit, and which records must precede the commits. Must not send a
 //! request. Must not decide about one offset: `domain::groups` does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,6 +145,15 @@ impl OurOffsets {
                         })
                     });
                 }
+            }
+        }
+    }
+
+    /// Makes the next records of these topics name the exact offsets.
+    pub(super) fn settle(&mut self, topics: &BTreeSet<Arc<str>>) {
+        for (topic, known) in self.known.values_mut().flatten() {
+            if topics.contains(topic) {
+                known.tracker.settle();
             }
         }
     }

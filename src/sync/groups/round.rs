@@ -9,10 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use truemirror_config::Groups;
-use truemirror_coordinator::{Unavailable, Upstream};
+use truemirror_coordinator::{Pairing, Unavailable, Upstream};
 use truemirror_domain::state_topic::group_records::{
     GroupKey, OffsetsByPartition, all_commits, commits_key,
 };
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
@@ -23,13 +24,12 @@ use super::commit::commit;
 use super::commit_wait::CommitWait;
 use super::deleted::SeenCommits;
 use super::idle::IdleGroups;
-use super::inherited;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
-use super::read;
 use super::records::RoundRecords;
 use super::same_logs::SameLogs;
 use super::scope::Scope;
 use super::stats::RoundStats;
+use super::{inherited, read};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::source_topics::{topic_ids, unchanged};
@@ -295,7 +295,12 @@ impl OffsetCopy {
         let at_destination =
             read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &at_source, &at_destination);
+        if let Scope::Stopped(topics) = scope {
+            self.ours.settle(&(topics & &self.switched_topics()));
+        }
+
         let mut pending = self.ours.differing(&at_source, &at_destination);
+        self.leave_out_staying_groups(&mut pending, &at_destination);
         stats.unequal = self.note_idle_groups(at_source, &pending, &at_destination);
 
         if !pending.is_empty() {
@@ -325,6 +330,40 @@ impl OffsetCopy {
         )
         .await;
         Ok(())
+    }
+
+    fn switched_topics(&self) -> BTreeSet<Arc<str>> {
+        self.context
+            .states
+            .model()
+            .noted_topics(NoteKind::Switched, &self.context.mirror)
+    }
+
+    /// A group that has not moved with its topic goes on reading the copy. The offset that the
+    /// switch has left on the source is outdated, and must not replace that progress.
+    fn leave_out_staying_groups(
+        &self,
+        pending: &mut OffsetsByGroup,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
+    ) {
+        let pairing = self
+            .context
+            .states
+            .pairing(&self.context.mirror)
+            .filter(|_| !pending.is_empty());
+        let Some(pair) = pairing.as_deref().and_then(Pairing::migrating_pair) else {
+            return;
+        };
+
+        pending.retain(|group, offsets| {
+            offsets.retain(|name, committed| {
+                let has_own = at_destination
+                    .get(group)
+                    .is_some_and(|own| own.offsets.contains_key(name));
+                !(has_own && pair.has_copied(group, name, committed.offset))
+            });
+            !offsets.is_empty()
+        });
     }
 
     /// In a pair, removes the copies of commits that the source has lost. After a failed request
@@ -418,13 +457,17 @@ impl OffsetCopy {
                 .is_some_and(|existing| !existing.contains(group))
         };
 
-        let given_back = self
+        let mut given_back = self
             .context
             .states
             .model()
             .pick_topics(&self.context.mirror, |topic| {
                 inherited::is_given_back(topic).then_some(())
             });
+
+        // A later switch carries the progress of a group only over these recorded offsets.
+        let switched = self.switched_topics();
+        given_back.retain(|topic, ()| !switched.contains(topic));
 
         // A record with limits stays, because its group must still be moved back.
         let outdated = all_commits(&records.all).filter(|(topic, group, own)| {

@@ -1,0 +1,183 @@
+//! Decides which offsets a group takes along when it moves later than one of its topics. Must not
+//! read or commit an offset.
+//!
+//! Offsets are identical, so the progress on the old cluster counts on the new one as far as both
+//! logs are equal. It is carried only forward, and only over truemirror's own copy. So a group never
+//! skips a record, and never loses progress or a reset on the new cluster.
+
+/// The committed offsets of a group in one partition of a moved topic.
+#[derive(Clone, Copy, Debug)]
+pub struct LateOffset {
+    pub on_old: i64,
+    pub on_new: Option<i64>,
+    /// truemirror has committed `on_new`, at the switch or later.
+    pub is_copy: bool,
+}
+
+/// Why a group does not get its whole progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeftOut {
+    NotSwitched,
+    HasMembers,
+    Changed,
+    LogsDiffer,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct CarryFacts {
+    /// A planned switch has moved the topic.
+    pub is_switched: bool,
+    pub has_members_on_new: bool,
+    /// Both logs are known to be equal below this offset.
+    pub equal_end: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Carry {
+    pub commit: Option<i64>,
+    pub left_out: Option<LeftOut>,
+}
+
+impl LateOffset {
+    pub fn is_ahead_on_old(self) -> bool {
+        Some(self.on_old) > self.on_new
+    }
+
+    pub fn carry(self, facts: CarryFacts) -> Carry {
+        if !self.is_ahead_on_old() {
+            return Carry::default();
+        }
+        if let Some(cause) = self.obstacle(facts) {
+            return Carry {
+                commit: None,
+                left_out: Some(cause),
+            };
+        }
+
+        let offset = self.on_old.min(facts.equal_end);
+        Carry {
+            commit: (Some(offset) > self.on_new).then_some(offset),
+            left_out: (offset < self.on_old).then_some(LeftOut::LogsDiffer),
+        }
+    }
+
+    /// A missing offset has not changed: Kafka expires the copied offsets after a week.
+    fn obstacle(self, facts: CarryFacts) -> Option<LeftOut> {
+        if !facts.is_switched {
+            Some(LeftOut::NotSwitched)
+        } else if facts.has_members_on_new {
+            Some(LeftOut::HasMembers)
+        } else {
+            (self.on_new.is_some() && !self.is_copy).then_some(LeftOut::Changed)
+        }
+    }
+}
+
+impl LeftOut {
+    /// "There" is the new cluster.
+    pub const fn in_words(self) -> &'static str {
+        match self {
+            Self::NotSwitched => "a failover or an older version moved the topic",
+            Self::HasMembers => "the group has members there",
+            Self::Changed => "its offsets there may have changed since the switch",
+            Self::LogsDiffer => "the logs are not known to be equal up to its offsets",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STAYED: LateOffset = LateOffset {
+        on_old: 480,
+        on_new: Some(385),
+        is_copy: true,
+    };
+    const EQUAL: CarryFacts = CarryFacts {
+        is_switched: true,
+        has_members_on_new: false,
+        equal_end: 500,
+    };
+
+    #[test]
+    fn progress_is_carried_over_a_copied_or_an_expired_offset() {
+        let expired = LateOffset {
+            on_new: None,
+            is_copy: false,
+            ..STAYED
+        };
+
+        for offset in [STAYED, expired] {
+            assert_eq!(
+                offset.carry(EQUAL),
+                Carry {
+                    commit: Some(480),
+                    left_out: None
+                }
+            );
+        }
+    }
+
+    #[test]
+    fn no_offset_goes_back() {
+        assert_eq!(
+            LateOffset {
+                on_old: 300,
+                ..STAYED
+            }
+            .carry(EQUAL),
+            Carry::default()
+        );
+    }
+
+    #[test]
+    fn an_offset_stops_where_the_logs_may_differ() {
+        for (equal_end, commit) in [(400, Some(400)), (385, None), (0, None)] {
+            let left_out = Some(LeftOut::LogsDiffer);
+
+            assert_eq!(
+                STAYED.carry(CarryFacts { equal_end, ..EQUAL }),
+                Carry { commit, left_out }
+            );
+        }
+    }
+
+    #[test]
+    fn a_group_that_is_left_out_has_a_cause() {
+        for (offset, facts, cause) in [
+            (
+                LateOffset {
+                    is_copy: false,
+                    ..STAYED
+                },
+                EQUAL,
+                LeftOut::Changed,
+            ),
+            (
+                STAYED,
+                CarryFacts {
+                    has_members_on_new: true,
+                    ..EQUAL
+                },
+                LeftOut::HasMembers,
+            ),
+            (
+                STAYED,
+                CarryFacts {
+                    is_switched: false,
+                    ..EQUAL
+                },
+                LeftOut::NotSwitched,
+            ),
+        ] {
+            assert_eq!(
+                offset.carry(facts),
+                Carry {
+                    commit: None,
+                    left_out: Some(cause)
+                }
+            );
+        }
+    }
+}
