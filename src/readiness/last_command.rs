@@ -81,6 +81,10 @@ impl MirrorView<'_> {
             return command.map_or(CommandKind::Unknown, |command| kind_of(command.cause));
         }
 
+        if self.states.is_switched(self.mirror, topic) {
+            return CommandKind::Switch;
+        }
+
         let switch = self.states.switch(self.mirror);
         match switch
             .filter(|switch| switch.topics.contains(topic))

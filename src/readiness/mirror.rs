@@ -331,8 +331,8 @@ impl MirrorView<'_> {
         findings.extend(standby_start);
 
         let selected_only_there = self.selected_only_there(&moving);
-        let left_out = selected_only_there
-            .is_some()
+        let has_excluded = findings.iter().any(|finding| finding.is(Code::NotMirrored));
+        let left_out = (selected_only_there.is_some() || has_excluded)
             .then(|| Loss::unknown(Unknown::TopicsLeftOut));
         findings.extend(selected_only_there);
         if depth < Depth::Lag {

@@ -43,11 +43,13 @@ impl Report {
 }
 
 /// The verdict on one switch. The daemon enforces it, and the command shows it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SwitchVerdict {
     pub findings: Vec<Finding>,
     /// The topics that the switch must move.
     pub due: BTreeSet<Arc<str>>,
+    /// The number of topics that the switch leaves on the source.
+    pub staying: usize,
     /// False if an earlier switch can have moved the clients already.
     pub is_source_active: bool,
     /// The switch of an earlier command runs.
@@ -70,6 +72,7 @@ impl SwitchVerdict {
             .filter(|topic| is_selected(topic))
             .map(|topic| topic.as_str().into())
             .collect();
+        let staying = own.map_or(0, |verdict| verdict.topics.len().saturating_sub(due.len()));
         let is_source_active =
             !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
 
@@ -96,6 +99,7 @@ impl SwitchVerdict {
         Self {
             findings,
             due,
+            staying,
             is_source_active,
             switch_runs,
             fences_source,

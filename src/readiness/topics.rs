@@ -71,6 +71,9 @@ impl MirrorView<'_> {
             self.leave_out_refused(&mut moving, &mut problems);
         }
 
+        let excluded = self.excluded_topics();
+        moving.retain(|name| excluded.binary_search(name).is_err());
+
         // A hidden topic looks like a deleted one, and the remedy for that would delete its copy.
         let hidden = self.hidden_topics().await;
         let explained = ended.union(&hidden.may_exist).cloned().collect();
@@ -94,7 +97,45 @@ impl MirrorView<'_> {
             findings.push(finding.about(affected.topics));
         }
         findings.extend(hidden.findings);
+        findings.extend(self.excluded_finding(excluded));
         (findings, moving)
+    }
+
+    /// The sorted active topics of the source that this mirror of a pair will never begin with.
+    fn excluded_topics(&self) -> Vec<Arc<str>> {
+        let filter = match self.pairing {
+            Some(_) if self.is_local => Some(self.inspector.selector.filter().clone()),
+            pairing => pairing.and_then(|pairing| pairing.recorded_filter(self.mirror)),
+        };
+        let Some(filter) = filter else {
+            return Vec::new();
+        };
+
+        let copied = self.states.unstopped_topics(self.mirror);
+        let uncopied = self.active_at_source.difference(&copied);
+        uncopied
+            .filter(|name| !filter.matches(name) && !self.source.lacks_topic(name))
+            .cloned()
+            .collect()
+    }
+
+    fn excluded_finding(&self, topics: Vec<Arc<str>>) -> Option<Finding> {
+        if topics.is_empty() {
+            return None;
+        }
+
+        let BySide {
+            source,
+            destination,
+        } = self.names();
+        let text = format!(
+            "{destination} is no standby for {}, which mirror.topics at {destination} does not select",
+            in_words(&topics)
+        );
+        let remedy = format!(
+            "nothing if the applications stay on {source}; otherwise change include or exclude at {destination}"
+        );
+        Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
     }
 
     /// The selected topics of a pair that neither mirror copies, as after the loss of a state topic.

@@ -8,6 +8,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
+use truemirror_readiness::SwitchVerdict;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 use truemirror_wire::reason_text;
@@ -163,11 +164,10 @@ fn warnings(switch: &SwitchValue) -> String {
         .collect()
 }
 
-/// `fences_source` is that of the verdict.
 pub(super) fn done_text(
     clusters: &Clusters,
     switch: &SwitchValue,
-    fences_source: Option<bool>,
+    verdict: &SwitchVerdict,
 ) -> String {
     let BySide {
         source,
@@ -178,7 +178,7 @@ pub(super) fn done_text(
     } else {
         "is not copied any more"
     };
-    let fence = match fences_source {
+    let fence = match verdict.fences_source {
         _ if switch.options.fence => {
             "Its write fence stays, so no program may remove the ACLs that deny Write there."
         }
@@ -192,11 +192,20 @@ pub(super) fn done_text(
         Some(false) | None => "It has no write fence, so keep its producers stopped.",
     };
 
+    let topics = counted(switch.topics.len(), "topic");
+    let seconds = switch.time().as_secs_f64();
+    let roles = if verdict.staying == 0 {
+        format!("{destination} is active: {topics} switched in {seconds:.2} s.\n{source} {role}")
+    } else {
+        format!(
+            "{topics} switched to {destination} in {seconds:.2} s. {source} stays active for {}, \
+             and mirroring goes on.\nFor the switched topics, {source} {role}",
+            counted(verdict.staying, "other topic")
+        )
+    };
     format!(
-        "{}{destination} is active: {} switched in {:.2} s.\n{source} {role}. {fence}\n{}{}",
+        "{}{roles}. {fence}\n{}{}",
         clusters.prefix(),
-        counted(switch.topics.len(), "topic"),
-        switch.time().as_secs_f64(),
         warnings(switch),
         clusters.start_clients()
     )
@@ -273,7 +282,11 @@ mod tests {
             (Some(false), "eu is the standby. It has no write fence"),
             (None, "only if its site has fence_standby"),
         ] {
-            let text = done_text(&Clusters::example(), &SwitchValue::default(), fences_source);
+            let verdict = SwitchVerdict {
+                fences_source,
+                ..SwitchVerdict::default()
+            };
+            let text = done_text(&Clusters::example(), &SwitchValue::default(), &verdict);
             assert!(
                 text.starts_with("us is active") && text.contains(words),
                 "{text}"

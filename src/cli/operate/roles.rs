@@ -20,6 +20,22 @@ pub(super) fn both_active(verdict: &Verdict) -> String {
     rows.join("\n")
 }
 
+/// The row that counts the topics of each cluster, if both clusters have some.
+pub(super) fn shares(verdict: &Verdict) -> Option<String> {
+    let mut clusters = [&verdict.source, &verdict.destination];
+    clusters.sort_by_key(|cluster| &cluster.name);
+    if clusters.iter().any(|cluster| cluster.active_topics == 0) {
+        return None;
+    }
+
+    let [first, second] =
+        clusters.map(|cluster| format!("{} active on {}", cluster.active_topics, cluster.name));
+    Some(labelled(
+        "Topics",
+        &format!("{first}, {second}. To list them: truemirror describe --groups"),
+    ))
+}
+
 pub(super) fn direction(verdict: &Verdict) -> String {
     let Verdict {
         mirror,

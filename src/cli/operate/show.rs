@@ -102,7 +102,12 @@ impl Description<'_> {
     /// With a final line feed.
     pub(super) fn text(&self) -> String {
         let mut rows = self.rows.to_vec();
-        rows.retain(|row| !self.is_idle(row));
+        let copied = self
+            .rows
+            .iter()
+            .filter(|row| state_of(row.partition) != PartitionState::Stopped);
+        let copied: BTreeSet<_> = copied.map(|row| &row.topic.topic_name).collect();
+        rows.retain(|row| !self.is_idle(row, copied.contains(&row.topic.topic_name)));
 
         let mut out = if rows.is_empty() && !self.elsewhere.is_empty() {
             String::new()
@@ -132,10 +137,17 @@ impl Description<'_> {
             .map_or(UNNAMED_CLUSTERS, Verdict::cluster_words)
     }
 
-    /// True for a STOPPED partition in the direction of a pair that copies nothing now, unless the
-    /// command names its mirror.
-    fn is_idle(&self, row: &Row<'_>) -> bool {
-        let stands_by = |verdict: &Verdict| verdict.pair.is_some() && verdict.stands_by();
+    /// True for a STOPPED partition of a pair whose other direction has the topic now, unless the
+    /// command names its mirror. `is_copied` says that another row shows a copy of the topic.
+    fn is_idle(&self, row: &Row<'_>, is_copied: bool) -> bool {
+        let is_stopped = row
+            .topic
+            .partitions
+            .iter()
+            .all(|one| state_of(one) == PartitionState::Stopped);
+        let stands_by = |verdict: &Verdict| {
+            verdict.pair.is_some() && (verdict.stands_by() || (is_copied && is_stopped))
+        };
         self.flags.mirror.is_none()
             && state_of(row.partition) == PartitionState::Stopped
             && self.verdict(row.mirror).is_some_and(stands_by)

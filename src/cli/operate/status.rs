@@ -18,6 +18,7 @@ use super::console::print;
 use super::findings::request_report;
 use super::layout::labelled;
 use super::members::gather;
+use super::roles::shares;
 use super::roles::{both_active, direction};
 use super::route::{Route, SEARCH_TIMEOUT};
 use super::server::OperateError;
@@ -204,13 +205,21 @@ impl Status {
             .iter()
             .find(|verdict| verdict.has(Code::Conflict));
         parts.extend(conflict.map(both_active));
-        for verdict in &self.mirrors {
-            let is_in_conflict =
-                conflict.is_some_and(|other| is_in_pair_of(verdict, &other.mirror));
-            if (verdict.leads() || verdict.pair.is_none()) && !is_in_conflict {
-                parts.push(direction(verdict));
-            }
-        }
+        let settled = self
+            .mirrors
+            .iter()
+            .filter(|verdict| conflict.is_none_or(|other| !is_in_pair_of(verdict, &other.mirror)));
+        parts.extend(
+            settled
+                .clone()
+                .filter(|verdict| verdict.is_local)
+                .filter_map(shares),
+        );
+        parts.extend(
+            settled
+                .filter(|verdict| verdict.leads() || verdict.pair.is_none())
+                .map(direction),
+        );
 
         let findings = self.findings();
         parts.extend(paragraphs(findings.iter().copied().take(SHOWN_FINDINGS)));

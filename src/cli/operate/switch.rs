@@ -178,8 +178,13 @@ impl SwitchCommand<'_> {
                 return Ok(true);
             }
 
+            let whose = if verdict.staying > 0 {
+                " for these topics, and their"
+            } else {
+                ", and the"
+            };
             eprint(&format!(
-                "The switch makes {destination} active, and the clients must leave {source}.\n"
+                "The switch makes {destination} active{whose} clients must leave {source}.\n"
             ))?;
             self.consent.obtain(&format!("switch to {destination}"))?;
             result = self.send(Request::Switch).await?;
@@ -320,7 +325,7 @@ impl SwitchCommand<'_> {
         let Some(finished) = following.await? else {
             return Ok(false);
         };
-        print(&done_text(self.clusters, &finished, verdict.fences_source))?;
+        print(&done_text(self.clusters, &finished, verdict))?;
         self.has_moved_all(verdict, &finished.topics)
     }
 

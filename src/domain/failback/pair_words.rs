@@ -264,7 +264,7 @@ impl Names {
             _ => (
                 Some("both"),
                 format!(
-                    "Both clusters are active: {source} for {}; {destination} for {}.",
+                    "Each topic has one active cluster: {source} for {}; {destination} for {}.",
                     abridged(at_source, NAMED),
                     abridged(at_destination, NAMED)
                 ),
@@ -416,7 +416,7 @@ mod tests {
         );
         assert_eq!(
             status(&[("a", true), ("b", false)], &[]).summary,
-            "Both clusters are active: eu:9092 for a; us:9092 for b."
+            "Each topic has one active cluster: eu:9092 for a; us:9092 for b."
         );
         let undecided = status(&[("a", true)], &["c"]);
         assert_eq!(

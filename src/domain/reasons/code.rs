@@ -106,6 +106,7 @@ codes! {
     SettingsDiffer = "settings-differ",
     NotConfigured = "not-configured",
     AclsKept = "acls-kept",
+    NotMirrored = "not-mirrored",
     GroupLeftBehind = "group-left-behind",
     OffsetsLeftBehind = "offsets-left-behind",
 }

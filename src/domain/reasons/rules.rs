@@ -270,6 +270,11 @@ impl Code {
             },
 
             // Findings of a migration.
+            Self::NotMirrored => Rules {
+                in_failover: InFailover::Warns,
+                loss: LossEffect::Unknown,
+                ..usual
+            },
             Self::GroupLeftBehind => Rules {
                 in_check: InCheck::NoRow,
                 ..usual
