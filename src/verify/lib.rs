@@ -147,6 +147,8 @@ pub struct PartitionHistory {
     pub common: CommonRecords,
     /// The topic was compacted below this offset, whatever its `cleanup.policy` is now.
     pub compacted_below: i64,
+    /// A switch has moved the partition at this offset. Later records are not copies.
+    pub switched_at: Option<i64>,
 }
 
 /// The history of a partition, by the ids of its source topic and its destination topic.
@@ -202,13 +204,6 @@ pub async fn verify(
         .chain(&source_partitions)
         .collect();
     for partition in partitions {
-        let ends = match both_ends(partition, &source_ends, &destination_ends) {
-            Ok(ends) => ends,
-            Err(settled) => {
-                report.partitions.push(*settled);
-                continue;
-            }
-        };
         let (Some(source_topic), Some(destination_topic)) = (
             source_topics.get(&partition.topic),
             destination_topics.get(&partition.topic),
@@ -226,6 +221,20 @@ pub async fn verify(
             source: topics.source_id,
             destination: topics.destination_id,
         };
+
+        // A moved topic belongs to its applications, which may add partitions.
+        let first = TopicPartition::of(&partition.topic, 0);
+        if !source_ends.contains_key(partition) && history(&first, ids).switched_at.is_some() {
+            continue;
+        }
+        let ends = match both_ends(partition, &source_ends, &destination_ends) {
+            Ok(ends) => ends,
+            Err(settled) => {
+                report.partitions.push(*settled);
+                continue;
+            }
+        };
+
         let history = history(partition, ids);
         let sides = topics
             .sides(partition, *options)
@@ -235,6 +244,7 @@ pub async fn verify(
         let job = PartitionCheck {
             progress: Arc::clone(progress),
             sample: None,
+            switched_at: history.switched_at,
             common: history.common,
             compacted_below: sides.compacted_below(guarantees.is_some()),
             sides,

@@ -28,6 +28,8 @@ pub(super) struct PartitionCheck {
     pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
+    /// Compare only the offsets below that of a switch.
+    pub(super) switched_at: Option<i64>,
     pub(super) common: CommonRecords,
     /// The topic is or was compacted below this offset.
     pub(super) compacted_below: i64,
@@ -106,11 +108,29 @@ impl PartitionCheck {
         }
     }
 
+    fn up_to_switch(&self, offset: i64) -> i64 {
+        self.switched_at.map_or(offset, |end| offset.min(end))
+    }
+
+    fn switch_note(&self) -> Option<String> {
+        let offset = self.switched_at?;
+        let later = self.source_ends.high_watermark.saturating_sub(offset);
+
+        let mut note = format!("compared up to the switch at offset {offset}");
+        if later > 0 {
+            note += &format!("; the source has {later} later offsets, see truemirror status");
+        }
+        Some(note)
+    }
+
     fn plan(&self) -> Plan {
         let BySide {
             source,
             destination,
-        } = self.ranges();
+        } = self.ranges().map(|log| LogRange {
+            start: self.up_to_switch(log.start),
+            end: self.up_to_switch(log.end),
+        });
         let plan = plan(source, destination, self.sides.options.last);
         match self.sample {
             Some(sample) => plan.only(sample, source.start),
@@ -170,6 +190,7 @@ impl PartitionCheck {
             }
         };
 
+        report.notes.extend(self.switch_note());
         if restarts > 0 {
             report.notes.push(
                 "the comparison began again, because the first offsets were removed meanwhile"
@@ -312,7 +333,7 @@ impl PartitionCheck {
             (Side::Source, self.source_ends),
             (Side::Destination, self.destination_ends),
         ] {
-            let range = ends.log_start..ends.last_stable;
+            let range = ends.log_start..self.up_to_switch(ends.last_stable).max(ends.log_start);
             if self
                 .sides
                 .first_records(side, range, ReadCommitted)

@@ -52,6 +52,7 @@ impl Sample {
         };
 
         let job = PartitionCheck {
+            switched_at: None,
             progress: Arc::default(),
             sample: Some(self.offsets),
             common: self.history.common,

@@ -110,11 +110,7 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
 
     let mut results = Vec::new();
     for mirror in mirrors {
-        let report = verify_mirror(config, mirror, &destination, args);
-        results.push(Verified {
-            mirror: &mirror.name,
-            report: report.await?,
-        });
+        results.extend(verify_mirror(config, mirror, &destination, args).await?);
     }
     destination.close().await;
 
@@ -129,12 +125,13 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
     Ok(results.iter().all(|verified| verified.report.is_equal()))
 }
 
-async fn verify_mirror(
+/// A pair has a result for each direction in which it copies topics.
+async fn verify_mirror<'m>(
     config: &Config,
-    mirror: &Mirror,
+    mirror: &'m Mirror,
     destination: &Cluster,
     args: &VerifyArgs,
-) -> Result<VerifyReport, VerifyCommandError> {
+) -> Result<Vec<Verified<'m>>, VerifyCommandError> {
     let connection = &config.destination.connection;
     let source = Cluster::new(Endpoint::source(config, mirror).options())?;
     check_clusters(mirror, &source, destination).await?;
@@ -149,7 +146,6 @@ async fn verify_mirror(
     let (here, there) = tokio::try_join!(states(config, destination), states(config, &source))?;
     let lacks_state_topic = here.is_none() || there.is_none();
     let here = here.unwrap_or_default();
-    let cluster_id = destination.cluster_id();
     here.show_late_starts(&source, destination);
 
     let upstream = Upstream::default();
@@ -158,57 +154,132 @@ async fn verify_mirror(
     }
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
         .with_origins(&upstream, destination);
-    let is_selected = |name: &str| selector.selects_name(name) && selection.contains(name);
-
-    let earlier = Earlier {
-        mirror: &mirror.name.as_str().into(),
-        here: &here,
-        there: there.as_ref().zip(cluster_id.as_ref()),
-    };
-    let history = |partition: &TopicPartition, ids: BySide<TopicId>| {
-        let common = earlier.renewed(
-            partition,
-            (ids.source, ids.destination),
-            CommonRecords::default(),
-        );
-        let notes = earlier.compaction_notes(&partition.topic, ids);
-        PartitionHistory {
-            common,
-            compacted_below: notes.compacted_below(partition.partition, common),
-        }
+    let copied_back = |name: &str| {
+        let reverse_mirrors = there
+            .as_ref()
+            .zip(destination.cluster_id())
+            .map(|(states, id)| states.mirrors_from(&id, &name.into()));
+        reverse_mirrors
+            .into_iter()
+            .flatten()
+            .any(|other| mirror.pair.as_deref() == Some(&*other))
     };
 
-    let progress = Arc::new(Progress::default());
-    let work = truemirror_verify::verify(
-        &source,
+    let clusters = BySide {
+        source: &source,
         destination,
-        &is_selected,
-        &history,
-        &options,
-        &progress,
-    );
-    let look = || progress_text(&mirror.name, &progress.view());
-    let mut report = with_progress(&mirror.name, look, work).await?;
-
-    if lacks_state_topic && !report.is_equal() {
-        report.notes.push(format!(
-            "truemirror cannot read the topic {} of a cluster, so aborted transactions and \
-             retention of an old source count as differences, and so do the holes of a topic that \
-             is not compacted any more",
-            config.state.topic
-        ));
+    };
+    let mut directions = vec![Direction {
+        mirror: &mirror.name,
+        clusters,
+        here: &here,
+        there: there.as_ref(),
+    }];
+    if let Some((pair, there)) = mirror.pair.as_deref().zip(there.as_ref()) {
+        directions.push(Direction {
+            mirror: pair,
+            clusters: clusters.reversed(),
+            here: there,
+            there: Some(&here),
+        });
     }
-    source.close().await;
 
-    if report.partitions.is_empty()
-        && report.missing_topics.is_empty()
-        && report.only_at_destination.is_empty()
-    {
+    let mut results = Vec::new();
+    for direction in directions {
+        let is_of_pair = direction.mirror != mirror.name;
+        let is_selected = |name: &str| {
+            selector.selects_name(name)
+                && selection.contains(name)
+                && copied_back(name) == is_of_pair
+        };
+        let mut report = direction.verify(&is_selected, &options).await?;
+
+        if lacks_state_topic && !report.is_equal() {
+            report.notes.push(format!(
+                "truemirror cannot read the topic {} of a cluster, so aborted transactions and \
+                 retention of an old source count as differences, and so do the holes of a topic \
+                 that is not compacted any more",
+                config.state.topic
+            ));
+        }
+        let is_empty = report.partitions.is_empty()
+            && report.missing_topics.is_empty()
+            && report.only_at_destination.is_empty();
+        if !is_empty {
+            results.push(Verified {
+                mirror: direction.mirror,
+                report,
+            });
+        }
+    }
+
+    source.close().await;
+    if results.is_empty() {
         return Err(VerifyCommandError::NoTopics {
             mirror: mirror.name.clone(),
         });
     }
-    Ok(report)
+    Ok(results)
+}
+
+/// One mirror, with the state topics of its destination and of its source.
+struct Direction<'m, 'c> {
+    mirror: &'m str,
+    clusters: BySide<&'c Cluster>,
+    here: &'c ReadModel,
+    there: Option<&'c ReadModel>,
+}
+
+impl Direction<'_, '_> {
+    async fn verify(
+        &self,
+        is_selected: &(dyn Fn(&str) -> bool + Send + Sync),
+        options: &VerifyOptions,
+    ) -> Result<VerifyReport, VerifyError> {
+        let BySide {
+            source,
+            destination,
+        } = self.clusters;
+        let cluster_id = destination.cluster_id();
+        let earlier = Earlier {
+            mirror: &self.mirror.into(),
+            here: self.here,
+            there: self.there.zip(cluster_id.as_ref()),
+        };
+
+        let history = |partition: &TopicPartition, ids: BySide<TopicId>| {
+            let common = earlier.renewed(
+                partition,
+                (ids.source, ids.destination),
+                CommonRecords::default(),
+            );
+            let notes = earlier.compaction_notes(&partition.topic, ids);
+            PartitionHistory {
+                common,
+                compacted_below: notes.compacted_below(partition.partition, common),
+                // A later mirror may have copied beyond the switch.
+                switched_at: common
+                    .stopped_end()
+                    .and_then(|_| self.here.switched_at(earlier.mirror, partition, ids)),
+            }
+        };
+
+        let progress = Arc::new(Progress::default());
+        let work = truemirror_verify::verify(
+            source,
+            destination,
+            is_selected,
+            &history,
+            options,
+            &progress,
+        );
+        with_progress(
+            self.mirror,
+            || progress_text(self.mirror, &progress.view()),
+            work,
+        )
+        .await
+    }
 }
 
 /// The state topic of a cluster, which has the history of the topics.

@@ -162,8 +162,8 @@ fn summary(report: &VerifyReport) -> String {
             .count()
     };
     let mut text = format!(
-        "{} partitions, {} records ({}) in {:.1} s: ",
-        with_separators(report.partitions.len()),
+        "{}, {} records ({}) in {:.1} s: ",
+        counted_with_separators(report.partitions.len(), "partition"),
         HumanCount(report.records()),
         DecimalBytes(report.bytes()),
         report.duration.as_secs_f64()
@@ -173,14 +173,14 @@ fn summary(report: &VerifyReport) -> String {
         text.push_str("all equal");
     } else {
         let errors: Vec<String> = [
-            (report.missing_topics.len(), "topics missing"),
-            (count(Class::Different), "partitions different"),
-            (count(Class::Unreadable), "partitions unreadable"),
-            (count(Class::Uncertain), "partitions uncertain"),
+            (report.missing_topics.len(), "topic", "missing"),
+            (count(Class::Different), "partition", "different"),
+            (count(Class::Unreadable), "partition", "unreadable"),
+            (count(Class::Uncertain), "partition", "uncertain"),
         ]
         .into_iter()
-        .filter(|(number, _)| *number > 0)
-        .map(|(number, what)| format!("{} {what}", with_separators(number)))
+        .filter(|(number, ..)| *number > 0)
+        .map(|(number, noun, state)| format!("{} {state}", counted_with_separators(number, noun)))
         .collect();
         text.push_str(&errors.join(", "));
     }
@@ -200,6 +200,11 @@ fn summary(report: &VerifyReport) -> String {
 
 fn with_separators(number: usize) -> HumanCount {
     HumanCount(u64::try_from(number).unwrap_or(u64::MAX))
+}
+
+fn counted_with_separators(number: usize, noun: &str) -> String {
+    let ending = if number == 1 { "" } else { "s" };
+    format!("{} {noun}{ending}", with_separators(number))
 }
 
 fn unsigned(number: i64) -> u64 {
@@ -283,7 +288,7 @@ mod tests {
                 "orders-39: offset 123: the records differ in: value",
                 "source:      this",
                 "destination: that, producer id 9",
-                "mirror m: 40 partitions, 40,000 records (2.56 MB) in 1.5 s: 1 partitions \
+                "mirror m: 40 partitions, 40,000 records (2.56 MB) in 1.5 s: 1 partition \
                  different; the destination is 7 offsets behind",
             ]
         );

@@ -232,6 +232,7 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
     let PartitionHistory {
         common,
         compacted_below,
+        ..
     } = partition.history(cx);
     let generations = 0..=partition.recorded().value().producer_generation;
     let both = BothTopics {

@@ -56,6 +56,7 @@ impl Partition {
 
         let common = self.newest_turn(cx);
         PartitionHistory {
+            switched_at: None,
             common,
             compacted_below: notes.compacted_below(self.name.partition, common),
         }

@@ -279,7 +279,7 @@ async fn the_first_difference_is_named_with_its_offset() {
     )));
     assert!(
         text.contains(
-            ": 1 topics missing, 6 partitions different; the destination is 1 offsets behind"
+            ": 1 topic missing, 6 partitions different; the destination is 1 offsets behind"
         ),
         "{text}"
     );
