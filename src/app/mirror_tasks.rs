@@ -39,6 +39,7 @@ use truemirror_server::ConfiguredMirror;
 use truemirror_sync::access::read_only::{self, ReadOnly};
 use truemirror_sync::access::{acls, quotas, standby_fence};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
+use truemirror_sync::finishing;
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
@@ -271,6 +272,7 @@ impl MirrorBuilder<'_> {
         } = &configs;
 
         let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
+            .with_states(context.states.model())
             .with_origins(upstream, &context.destination);
         let lister = Lister {
             context: context.clone(),
@@ -380,6 +382,7 @@ impl MirrorBuilder<'_> {
             bulk_fill::run(context.clone()),
             view.switcher.clone().run(),
             epochs::run(context.clone()),
+            finishing::run(context.clone()),
             // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
             read_only::run(read_only),
             view.write_fence.clone().run(),

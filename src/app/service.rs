@@ -17,6 +17,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_failover::application_signs::read_signs;
 use truemirror_failover::epochs;
 use truemirror_kafka::membership::Identity;
+use truemirror_readiness::finish::{FinishReport, FinishScope};
 use truemirror_readiness::{Depth, Report};
 use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
 use truemirror_sync::access::left_fences;
@@ -88,6 +89,15 @@ impl Sources for View {
 
     fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>> {
         self.clone().applications_json(mirrors).boxed()
+    }
+
+    fn finish_report(
+        &self,
+        mirror: &str,
+        scope: FinishScope,
+    ) -> Option<BoxFuture<'static, FinishReport>> {
+        let inspector = self.mirror(mirror)?.inspector;
+        Some(async move { inspector.finish_report(&scope).await }.boxed())
     }
 
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report> {

@@ -40,6 +40,7 @@ const fn is_dry_run(command: &Command) -> bool {
         Command::Delete(args) => args.dry_run,
         Command::Failover(args) | Command::Stop(args) => args.flags.change.dry_run,
         Command::Switch(args) => args.flags.dry_run,
+        Command::Finish(args) => args.flags.dry_run,
         _ => false,
     }
 }
@@ -85,6 +86,10 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         }
         Command::Failover(args) | Command::Stop(args) => return stop(args, reporter).await,
         Command::Switch(args) => switch(args, reporter).await?,
+        Command::Finish(args) => {
+            let target = find_target(&args.mirror, &args.route, Choice::Nearest).await?;
+            operate::finish::finish(&reporter.attach(target), &args.flags).await?
+        }
         _ => return Ok(exit::USAGE),
     };
 

@@ -13,6 +13,7 @@ use truemirror_terminal::arguments::ConfigArgs;
 
 use crate::drill::DrillArgs;
 use crate::help;
+use crate::operate::FinishArgs;
 use crate::operate::{
     DeleteArgs, DescribeArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs, StopArgs,
     SwitchArgs,
@@ -202,6 +203,18 @@ pub enum Command {
     /// again.
     #[command(after_help = help::SWITCH_HELP)]
     Switch(SwitchArgs),
+
+    /// End the mirroring permanently, and list what is left to remove
+    ///
+    /// Each topic stays on its active cluster, and the other cluster keeps its write fence. Both
+    /// sites of a pair record the command, so a process that starts again copies, fences and deletes
+    /// nothing. The command is refused while a topic has no writable cluster, while rescued records
+    /// wait, or while a process runs an older version.
+    ///
+    /// It deletes nothing itself, but prints the commands that remove what truemirror has left.
+    /// Repeat it to print them again.
+    #[command(after_help = help::FINISH_HELP)]
+    Finish(FinishArgs),
     /// Retry FAILED partitions or a repair now, or acknowledge a task
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed
@@ -301,12 +314,15 @@ pub struct MoveStatesArgs {
 
 /// The headings of the program's help, each with the names of its commands.
 const GROUPS: [(&str, &str); 4] = [
-    ("Set up", "init check plan run user reverse"),
-    ("Watch", "status list describe verify"),
-    ("Move the clients", "switch failover drill strimzi"),
     (
-        "Repair",
-        "recover replay start pause resume stop delete move-states",
+        "Everyday commands",
+        "status describe switch failover verify",
+    ),
+    ("Set up and remove", "init check plan run drill finish"),
+    ("Repair", "recover replay start pause resume"),
+    (
+        "Rarely needed",
+        "list stop reverse strimzi user delete move-states",
     ),
 ];
 

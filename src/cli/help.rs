@@ -102,6 +102,12 @@ Examples:
   truemirror switch --to us --fence       # stops the producers by an ACL
   truemirror switch --to us --topics orders --yes";
 
+pub const FINISH_HELP: &str = "\
+Examples:
+  truemirror finish --dry-run
+  truemirror finish --topics orders     # the other topics stay mirrored
+  truemirror finish";
+
 pub const RECOVER_HELP: &str = "\
 Example:
   truemirror recover --topics orders";

@@ -14,6 +14,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
 };
@@ -365,6 +366,20 @@ decisions! {
     #[doc(hidden)]
     fn note_differences(draft, mirror: &Arc<str>, differences: NotedDifferences) -> () {
         draft.note_differences(mirror, differences);
+    }
+
+    /// See `Draft::note_finished`.
+    #[doc(hidden)]
+    fn note_finished(draft, mirror: &Arc<str>, finished: Finished) -> bool {
+        draft.note_finished(mirror, &finished)
+    }
+
+    /// See `Draft::wind_down`.
+    #[doc(hidden)]
+    fn wind_down(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
+        for topic in &topics {
+            draft.wind_down(mirror, topic);
+        }
     }
 
     /// See `Draft::note_beginning`.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupValue, commits_key};
-use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
@@ -20,9 +21,8 @@ impl ReadModel {
     /// another topic than its original, so no application moves with its stop.
     #[doc(hidden)]
     pub fn active_topics(&self, mirror: &Arc<str>, prefix: &TopicPrefix) -> ActiveTopics {
-        let mut active = ActiveTopics::default();
         if !prefix.is_empty() {
-            return active;
+            return ActiveTopics::default();
         }
 
         let sides = self.pick_topics(mirror, |topic| {
@@ -33,10 +33,48 @@ impl ReadModel {
                 Side::Source
             })
         });
+        let mut by_side = BySide::<BTreeSet<_>>::default();
         for (topic, side) in sides {
-            active.by_side[side].insert(topic);
+            by_side[side].insert(topic);
         }
-        active
+        ActiveTopics::new(by_side, self.finished(mirror).topics)
+    }
+
+    #[doc(hidden)]
+    pub fn finished(&self, mirror: &Arc<str>) -> Finished {
+        Finished {
+            topics: self.note_values(NoteKind::Finished, mirror, Note::finished_on),
+            is_whole_mirror: self
+                .note(&NoteKind::MirrorFinished.of_mirror(mirror))
+                .is_some(),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        Finished::keys(mirror, topic)
+            .iter()
+            .any(|key| self.note(key).is_some())
+    }
+
+    /// The finished topics of which the mirror still has records.
+    #[doc(hidden)]
+    pub fn winding_down(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let finished = self.finished(mirror);
+        if finished.is_empty() {
+            return BTreeSet::new();
+        }
+
+        // A topic that differs from its source has states of partitions, but no record.
+        let has_states = |topic: &&Arc<str>| {
+            self.partition(&MirrorPartition::new(mirror, topic, 0))
+                .is_some()
+        };
+        let recorded = self.pick_topics(mirror, |_| Some(())).into_keys();
+        recorded
+            .filter(|topic| finished.has(topic))
+            .chain(finished.topics.keys().filter(has_states).cloned())
+            .collect()
     }
 
     #[doc(hidden)]
@@ -91,6 +129,14 @@ pub struct MigratingPair<'p> {
 }
 
 impl Pairing {
+    /// The topics that the other site has finished, with the sides of this mirror.
+    pub fn finished_by_pair(&self) -> Finished {
+        let pair = &self.names.pair;
+        self.states_of(pair)
+            .map(|states| states.finished(pair).reversed())
+            .unwrap_or_default()
+    }
+
     pub fn migrating_pair(&self) -> Option<MigratingPair<'_>> {
         let mirror = &self.names.pair;
         let states = self.states_of(mirror)?;

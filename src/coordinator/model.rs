@@ -13,7 +13,7 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{Tenure, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::differences::NotedDifferences;
@@ -267,6 +267,16 @@ impl ReadModel {
             Some(Note::Differences(noted)) => noted,
             _ => NotedDifferences::new(),
         }
+    }
+
+    /// True if an operator has dismissed the task about this rescue topic, at any mirror.
+    #[doc(hidden)]
+    pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
+        let mut mirrors = self.mirrors().into_keys();
+        mirrors.any(|mirror| {
+            self.note(&NoteKind::Acknowledged.of(&mirror, rescue_topic))
+                .is_some()
+        })
     }
 
     /// The quotas that a mirror claims.
@@ -568,12 +578,17 @@ impl ReadModel {
     /// True if the mirror has topics, and all of them are stopped.
     #[doc(hidden)]
     pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
+        let has_finished_here = self
+            .finished(mirror)
+            .active_on(Side::Destination)
+            .next()
+            .is_some();
         let shards = self.read();
         let mut stopped = shards
             .iter()
             .flat_map(|followed| followed.shown().topics_of(mirror))
             .map(|(_, topic)| topic.desired == DesiredState::Stopped);
-        stopped.next() == Some(true) && stopped.all(|is_stopped| is_stopped)
+        stopped.next().unwrap_or(has_finished_here) && stopped.all(|is_stopped| is_stopped)
     }
 
     /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics,
@@ -602,7 +617,14 @@ impl ReadModel {
     /// has from elsewhere.
     #[doc(hidden)]
     pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
-        let tenure_of = |mirror: &Arc<str>| self.topic(mirror, topic).as_ref().map(Tenure::of);
+        let tenure_of = |mirror: &Arc<str>| {
+            let recorded = self.topic(mirror, topic).as_ref().map(Tenure::of);
+            // A finished topic has lost its record, and still belongs to its clients.
+            recorded.or_else(|| {
+                let note = self.note(&NoteKind::Finished.of(mirror, topic))?;
+                (note == Note::Finished(Side::Destination)).then_some(Tenure::Stopped)
+            })
+        };
         let others = self.mirrors().into_keys().filter(|other| other != mirror);
 
         TopicClaims {

@@ -98,7 +98,7 @@ impl Pairing {
                 destination: destination_name,
                 is_one_file: config.other_site.is_some(),
             },
-            selector: TopicSelector::new(&mirror.name, &mirror.topics.filter),
+            selector: TopicSelector::new(&mirror.name, &mirror.topics.filter).with_states(here),
             here: here.clone(),
             upstream: upstream.clone(),
             source: clusters.source.clone(),
@@ -278,6 +278,12 @@ impl Pairing {
             names.extend(theirs.names().cloned());
         }
 
+        let finished = self.here.finished(mirror);
+        if finished.is_whole_mirror {
+            names.clear();
+        }
+        names.extend(finished.topics.keys().cloned());
+
         let chosen = self.here.noted_topics(NoteKind::Chosen, mirror);
         let with_permit = self.here.noted_topics(NoteKind::RepairAllowed, mirror);
         let mut topics = BTreeMap::new();
@@ -296,6 +302,7 @@ impl Pairing {
                 held_configs,
                 is_chosen: chosen.contains(&name),
                 has_permit: with_permit.contains(&name),
+                finished_on: finished.topics.get(&name).copied(),
             };
             topics.insert(name, facts);
         }

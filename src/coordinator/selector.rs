@@ -7,6 +7,7 @@ use truemirror_config::TopicFilter;
 use truemirror_domain::topics::selection::{Candidate, TopicOrigin, TopicSelection, select};
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 
+use super::model::ReadModel;
 use crate::Upstream;
 
 /// Says which topics one mirror selects. All names have the prefix of the mirror. Cheap to clone.
@@ -15,6 +16,8 @@ pub struct TopicSelector {
     mirror: Arc<str>,
     filter: TopicFilter,
     origins: Option<Origins>,
+    /// The state topic of the destination.
+    states: Option<ReadModel>,
 }
 
 /// The source's state topic names its copies, and the ids of the clusters that have their
@@ -33,6 +36,7 @@ impl TopicSelector {
             mirror: mirror.into(),
             filter: filter.clone(),
             origins: None,
+            states: None,
         }
     }
 
@@ -45,6 +49,15 @@ impl TopicSelector {
         };
         Self {
             origins: Some(origins),
+            ..self
+        }
+    }
+
+    /// Lets the selector leave out the topics that are finished.
+    #[must_use]
+    pub fn with_states(self, states: &ReadModel) -> Self {
+        Self {
+            states: Some(states.clone()),
             ..self
         }
     }
@@ -75,6 +88,10 @@ impl TopicSelector {
             name,
             is_internal,
             is_configured: self.filter.matches(name),
+            is_finished: self
+                .states
+                .as_ref()
+                .is_some_and(|states| states.is_finished(&self.mirror, &name.into())),
             origin: self.origin(name, source),
         })
     }

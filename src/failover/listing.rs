@@ -94,7 +94,7 @@ impl Lister {
 
         let mut partition_counts = BTreeMap::new();
         for (name, topic) in &source.topics {
-            if topic.partitions.is_empty() {
+            if topic.partitions.is_empty() || states.model().is_finished(mirror, name) {
                 continue;
             }
             let claims = self.claims(name);

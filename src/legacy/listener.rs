@@ -113,6 +113,7 @@ impl Service for MirrorService {
         describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
         describe_signs: rpc::DescribeSignsRequest => rpc::DescribeSignsResponse;
         permit_repairs: rpc::PermitRepairsRequest => rpc::PermitRepairsResponse;
+        finish_mirror: rpc::FinishMirrorRequest => rpc::FinishMirrorResponse;
         describe_applications: rpc::DescribeApplicationsRequest => rpc::DescribeApplicationsResponse;
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::migration::positions::GroupPosition;
 use truemirror_domain::migration::sets::topic_sets;
 use truemirror_domain::seen::Unread;
@@ -36,6 +37,8 @@ pub struct MirroredTopic {
     pub name: String,
     /// `None` in a conflict.
     pub active: Option<String>,
+    /// `truemirror finish` has ended its mirroring.
+    pub is_finished: bool,
     /// The high watermarks, by cluster and partition.
     pub end_offsets: BTreeMap<String, OffsetsByPartition>,
 }
@@ -73,7 +76,20 @@ impl Inspector {
     #[truemirror_host::boxed]
     pub async fn applications(&self, time_limit: Duration) -> Applications {
         let situation = self.read_situation(Depth::Findings, time_limit).await;
-        let mut applications = situation.local().applications().await;
+        let mirrored = situation.local();
+        let by_side = BySide {
+            source: mirrored.active_at_source,
+            destination: mirrored.active_at_destination,
+        };
+        let active =
+            ActiveTopics::new(by_side.map(BTreeSet::clone), mirrored.finished().topics).by_side;
+
+        let with_finished = MirrorView {
+            active_at_source: &active.source,
+            active_at_destination: &active.destination,
+            ..mirrored
+        };
+        let mut applications = with_finished.applications().await;
 
         for side in &situation.unread {
             let cluster = &self.cluster_names[*side];
@@ -123,7 +139,10 @@ impl MirrorView<'_> {
                 &ends,
             )
         });
-        let sets = topic_sets(&topics, &consumed)
+        let movable = topics
+            .iter()
+            .filter(|name| !self.states.is_finished(self.mirror, name));
+        let sets = topic_sets(&movable.cloned().collect(), &consumed)
             .into_iter()
             .filter(|set| set.len() > 1);
 
@@ -152,6 +171,7 @@ impl MirrorView<'_> {
         MirroredTopic {
             name: name.to_owned(),
             active: self.active_side_of(name).map(|side| self.name_of(side)),
+            is_finished: self.states.is_finished(self.mirror, &name.into()),
             end_offsets: end_offsets.collect(),
         }
     }

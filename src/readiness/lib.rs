@@ -16,6 +16,7 @@ mod differences;
 mod durability;
 mod failover_loss;
 mod failures;
+pub mod finish;
 mod first_copy;
 mod foreign_writes;
 mod hidden_topics;
@@ -151,7 +152,9 @@ impl Inspector {
     ) -> Self {
         let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
         Self {
-            selector: selector.with_origins(upstream, clusters.destination),
+            selector: selector
+                .with_states(states)
+                .with_origins(upstream, clusters.destination),
             mirror: mirror.clone(),
             group: config.group.id.as_str().into(),
             state_topic: config.state.topic.clone(),

@@ -46,7 +46,13 @@ impl MirrorView<'_> {
             topic_prefix: self.inspector.mirror.topics.filter.prefix.text().to_owned(),
             ..Verdict::default()
         };
-        if depth < Depth::Findings {
+
+        let finished = self.finished();
+        verdict.is_finished = finished.is_whole_mirror;
+        verdict.source.finished_topics = finished.active_on(Side::Source).count();
+        verdict.destination.finished_topics = finished.active_on(Side::Destination).count();
+        verdict.findings.extend(self.running_finish());
+        if depth < Depth::Findings || finished.is_whole_mirror {
             return Inspection {
                 verdict,
                 loss: None,
@@ -73,7 +79,10 @@ impl MirrorView<'_> {
         };
 
         replace_futile_waits(&mut findings);
-        verdict.findings = findings;
+        findings.retain(|finding| {
+            finding.topics.is_empty() || !finding.topics.iter().all(|topic| finished.has(topic))
+        });
+        verdict.findings.extend(findings);
         Inspection {
             verdict,
             loss: if depth == Depth::Lag { loss } else { None },
@@ -100,6 +109,7 @@ impl MirrorView<'_> {
             },
             is_hindered: matches!(inventory.contact, Seen::Unknown(Unread::Blocked(_))),
             active_topics: active.len() + self.conflicts.len(),
+            finished_topics: 0,
             deleted_rescue_topics: deleted_rescue_topics.map(ToString::to_string).collect(),
         }
     }

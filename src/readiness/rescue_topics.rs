@@ -25,6 +25,14 @@ struct RescueTopic {
     records: i64,
 }
 
+/// The rescue topics on one cluster.
+#[derive(Default)]
+pub(crate) struct RescueTopics {
+    /// Their records are replayed, or an operator has dismissed them.
+    pub(crate) settled: Vec<Arc<str>>,
+    pub(crate) waiting: Vec<Arc<str>>,
+}
+
 /// True while a repair saves records in this rescue topic. A replay must wait for its end.
 fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
     record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
@@ -98,6 +106,37 @@ impl MirrorView<'_> {
             findings.push(self.rescue_task(rescues, &self.replay_step(rescues)));
         }
         findings
+    }
+
+    /// The rescue topics of the selected topics, whichever mirror has made them. One that cannot be
+    /// read counts as waiting.
+    pub(crate) async fn rescue_topics_on(
+        &self,
+        side: Side,
+        is_selected: impl Fn(&str) -> bool + Send,
+    ) -> RescueTopics {
+        let cluster = self.cluster(side);
+        let mut names = Vec::new();
+        if let Some(listing) = cluster.metadata() {
+            let is_wanted = |name: &&Arc<str>| {
+                rescued_topic(name, listing.topics.keys()).is_some_and(&is_selected)
+            };
+            names.extend(listing.topics.keys().filter(is_wanted).cloned());
+        }
+        if names.is_empty() {
+            return RescueTopics::default();
+        }
+
+        let (ends, journal) = tokio::join!(cluster.high_watermarks(&names), self.replays());
+        let (settled, waiting) = names.into_iter().partition(|name| {
+            let topic_id = cluster.topic_id(name).unwrap_or_default();
+            ends.get(name)
+                .is_some_and(|ends| journal.is_complete(name, topic_id, sum_of_ends(ends)))
+                || self
+                    .states_on(side)
+                    .is_some_and(|states| states.is_acknowledged(name))
+        });
+        RescueTopics { settled, waiting }
     }
 
     /// The journals of both clusters. If one cannot be read, the tasks of its replays stay.

@@ -142,11 +142,15 @@ impl Inspector {
                 .collect();
         }
 
-        self.states
+        let mut directions = self
+            .states
             .pick_topics(mirror, |topic| match topic.desired {
                 DesiredState::Stopped => Some(Direction::Destination),
                 DesiredState::Mirroring | DesiredState::Paused => Some(Direction::Source),
-            })
+            });
+        let finished = self.states.finished(mirror);
+        directions.retain(|topic, _| !finished.has(topic));
+        directions
     }
 }
 

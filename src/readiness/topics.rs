@@ -181,7 +181,7 @@ impl MirrorView<'_> {
             return None;
         }
         let filter = self.pairing?.recorded_filter(self.mirror)?;
-        let selected = TopicSelector::new(self.mirror, &filter);
+        let selected = TopicSelector::new(self.mirror, &filter).with_states(self.states);
         let selected = selected.selected(self.source.listing.value()?);
 
         let mut topics: Vec<_> = selected.iter().map(|(name, _)| Arc::clone(name)).collect();
@@ -342,7 +342,7 @@ impl MirrorView<'_> {
         }
     }
 
-    fn pair_record(&self, name: &Arc<str>) -> Option<TopicValue> {
+    pub(crate) fn pair_record(&self, name: &Arc<str>) -> Option<TopicValue> {
         self.pair_states?.topic(&self.pairing?.names.pair, name)
     }
 

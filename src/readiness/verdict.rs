@@ -148,10 +148,17 @@ pub struct ClusterState {
     pub is_hindered: bool,
     /// The number of the mirror's topics that clients use here.
     pub active_topics: usize,
+    /// The number of further topics that stay here, and that are no longer mirrored.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub finished_topics: usize,
     /// The rescue topics that the state topic names, and that the cluster no longer has. Only
     /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deleted_rescue_topics: Vec<String>,
+}
+
+const fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl ClusterState {
@@ -246,6 +253,9 @@ pub struct Verdict {
     pub pair: Option<String>,
     /// False for the mirror at the other site of a pair.
     pub is_local: bool,
+    /// `truemirror finish` has ended the whole mirror.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_finished: bool,
     pub source: ClusterState,
     pub destination: ClusterState,
     /// The topics that a switch of all topics must move.
@@ -325,7 +335,17 @@ impl Verdict {
 
     /// True if a switch would use this mirror.
     pub fn leads(&self) -> bool {
-        self.source.active_topics > 0 || (self.destination.active_topics == 0 && self.is_local)
+        let awaits_topics =
+            self.destination.active_topics == 0 && self.is_local && !self.is_finished;
+        self.source.active_topics > 0 || awaits_topics
+    }
+
+    /// True if only finished topics are left, so that neither cluster is a standby.
+    pub fn has_only_finished(&self) -> bool {
+        let clusters = [&self.source, &self.destination];
+        let is_idle =
+            self.topics.is_empty() && clusters.iter().all(|cluster| cluster.active_topics == 0);
+        self.is_finished || (is_idle && clusters.iter().any(|cluster| cluster.finished_topics > 0))
     }
 
     pub fn has(&self, code: Code) -> bool {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_coordinator::Earlier;
-use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_coordinator::{Earlier, Pairing, ReadModel};
 use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::types::TopicId;
 use truemirror_inventory::ClusterInventory;
 
@@ -72,6 +73,26 @@ impl<'v> MirrorView<'v> {
     pub(crate) fn leads(&self) -> bool {
         let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
+    }
+
+    /// The topics that this mirror or its pair has recorded as finished.
+    pub(crate) fn finished(&self) -> Finished {
+        let own = self.states.finished(self.mirror);
+        let follows_pair = self.is_local || self.plan.is_some_and(|plan| plan.link == Link::Mutual);
+        let pairing = self.pairing.filter(|_| follows_pair);
+
+        let mut finished = pairing.map(Pairing::finished_by_pair).unwrap_or_default();
+        finished.topics.extend(own.topics);
+        finished.is_whole_mirror |= own.is_whole_mirror;
+        finished
+    }
+
+    /// The state topic on one cluster, if truemirror reads one there.
+    pub(crate) fn states_on(&self, side: Side) -> Option<&ReadModel> {
+        match side {
+            Side::Source => self.pair_states.or_else(|| self.inspector.upstream.model()),
+            Side::Destination => Some(self.states),
+        }
     }
 
     /// Asks both state topics what earlier mirrors did.

@@ -15,13 +15,14 @@ use truemirror_wire::mirror_rpc::{
     DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
     DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
-    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror,
-    MirrorResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
-    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
-    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
+    DescribeStopsResponse, FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
+    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
+    ReadMirrorStatesRequest, ReadMirrorStatesResponse, ReadMirrorStatesTopicResult,
+    RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
+    ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
+    StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
+    WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
 
 use super::call_error::{CallError, topic_response};
@@ -111,6 +112,12 @@ impl Service for MirrorService {
 
     async fn permit_repairs(&self, request: PermitRepairsRequest) -> PermitRepairsResponse {
         self.permit(request)
+            .await
+            .unwrap_or_else(CallError::into_response)
+    }
+
+    async fn finish_mirror(&self, request: FinishMirrorRequest) -> FinishMirrorResponse {
+        self.finish(request)
             .await
             .unwrap_or_else(CallError::into_response)
     }

@@ -15,6 +15,7 @@ mod delete;
 mod describe;
 mod dispatch;
 mod failovers;
+mod finish;
 mod forecast;
 mod forwarding;
 mod frames;

@@ -12,6 +12,7 @@ use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
 use truemirror_readiness::Report;
+use truemirror_readiness::finish::{FinishReport, FinishScope};
 use truemirror_wire::mirror_rpc::{
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
     MirrorMember, MirrorRemovals, RemovalQuery,
@@ -27,6 +28,13 @@ pub trait Sources: Send + Sync {
 
     /// The topics and groups of these mirrors, or of all mirrors, as JSON.
     fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>>;
+
+    /// The verdict on a finish; `None` if this process does not have the mirror.
+    fn finish_report(
+        &self,
+        mirror: &str,
+        scope: FinishScope,
+    ) -> Option<BoxFuture<'static, FinishReport>>;
 
     /// The verdicts for a switch of this mirror.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;

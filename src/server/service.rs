@@ -8,13 +8,13 @@ use truemirror_wire::mirror_rpc::{
     DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
     DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
-    DescribeStopsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
-    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
-    RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
-    ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
-    StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
-    WriteMirrorStatesResponse,
+    DescribeStopsResponse, FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
+    ListClusterMirrorsResponse, MirrorResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
+    ReadMirrorStatesRequest, ReadMirrorStatesResponse, RecoverMirrorTopicsRequest,
+    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
+    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
 };
 
 /// Declares the trait, and the list of all calls, in one place.
@@ -88,6 +88,7 @@ services! {
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
         describe_signs: DescribeSignsRequest => DescribeSignsResponse;
         permit_repairs: PermitRepairsRequest => PermitRepairsResponse;
+        finish_mirror: FinishMirrorRequest => FinishMirrorResponse;
         describe_applications: DescribeApplicationsRequest => DescribeApplicationsResponse;
     }
 }

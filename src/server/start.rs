@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
 use truemirror_domain::standing::{Standing, TopicObstacle};
+use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicResult, StartMirrorTopicsRequest};
@@ -196,6 +197,7 @@ impl MirrorService {
                 "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it \
                  from the destination; use the original there"
             )),
+            Some(TopicSelection::Finished) => Some(Finished::REFUSAL.to_owned()),
             // A process without the mirror in its file cannot know, and the mirror never begins
             // with a topic that it does not select.
             Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,

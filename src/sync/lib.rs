@@ -3,6 +3,7 @@
 
 pub mod access;
 pub mod configs;
+pub mod finishing;
 pub mod groups;
 pub mod jobs;
 pub mod late_starts;

@@ -12,6 +12,7 @@
 //! | a late start, a compaction | offsets, and two short topic ids at the partitions -1 and -2 |
 //! | old ends | offsets, and a short topic id at partition -1 |
 //! | a beginning | its start at partition 0, as a timestamp of ListOffsets |
+//! | a finished topic | 1 at partition 0 if the destination stays active |
 //! | a quota | the bits of the float at partition 0 |
 //! | log starts | offsets, and a short topic id at partition -1 |
 //! | a permit | the same, and 1 at partition -2 if a failover has given it |
@@ -24,7 +25,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use truemirror_domain::access::quotas::QuotaValue;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
@@ -58,8 +59,9 @@ const RAISED_LIMIT_PLACE: i32 = -3;
 const ONLY_PLACE: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
+const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 24] = [
+const KINDS: [NoteKind; 26] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -84,6 +86,8 @@ const KINDS: [NoteKind; 24] = [
     NoteKind::OtherStateTopic,
     NoteKind::Differences,
     NoteKind::Switched,
+    NoteKind::Finished,
+    NoteKind::MirrorFinished,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -112,6 +116,8 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::OtherStateTopic => 77,
         NoteKind::Differences => 78,
         NoteKind::Switched => 79,
+        NoteKind::Finished => 82,
+        NoteKind::MirrorFinished => 83,
     }
 }
 
@@ -215,6 +221,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::Acknowledged
         | Note::Chosen
         | Note::Switched
+        | Note::MirrorFinished
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
@@ -247,6 +254,8 @@ fn pack(note: &Note) -> Option<Numbers> {
             .iter()
             .flat_map(|(index, range)| [(*index, range.start), (end_place(*index), range.end)])
             .collect(),
+        Note::Finished(Side::Source) => Numbers::new(),
+        Note::Finished(Side::Destination) => [(ONLY_PLACE, DESTINATION_IS_ACTIVE)].into(),
         Note::ExcessBytes(bytes) => [(ONLY_PLACE, *bytes)].into(),
         Note::Replicas(factor) => [(ONLY_PLACE, i64::from(*factor))].into(),
         Note::OtherStateTopic(id) => [(ONLY_PLACE, i64::from_be_bytes(id.0))].into(),
@@ -264,6 +273,11 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
         NoteKind::Switched => Note::Switched,
+        NoteKind::MirrorFinished => Note::MirrorFinished,
+        NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_PLACE)) {
+            DESTINATION_IS_ACTIVE => Side::Destination,
+            _ => Side::Source,
+        }),
         NoteKind::CommitsAhead => Note::CommitsAhead,
         NoteKind::FirstEnds => Note::FirstEnds(numbers),
         NoteKind::Repaired => Note::Repaired(numbers),

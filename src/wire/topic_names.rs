@@ -105,6 +105,7 @@ untranslated! {
     mirror_rpc::DescribeReadinessRequest,
     mirror_rpc::DescribeSignsRequest,
     mirror_rpc::DescribeStopsRequest,
+    mirror_rpc::FinishMirrorRequest,
     mirror_rpc::ListClusterMirrorsRequest,
     mirror_rpc::PauseMirrorTopicsRequest,
     mirror_rpc::PermitRepairsRequest,

@@ -244,6 +244,43 @@ pub struct SwitchFlags {
     pub ignore_rights: bool,
 }
 
+const FINISH_TIMEOUT_HELP: &str = "Time limit for an answer, and for both sites to complete";
+
+/// Arguments of `finish`.
+#[derive(Debug, Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value("2m").help(FINISH_TIMEOUT_HELP)))]
+pub struct FinishArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+
+    #[command(flatten)]
+    pub flags: FinishFlags,
+}
+
+/// Which topics `finish` ends.
+#[derive(Debug, Args)]
+pub struct FinishFlags {
+    /// Only these topics: names, or regular expressions for whole names, separated by commas;
+    /// repeatable
+    #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
+    pub topics: Vec<String>,
+
+    /// The whole mirror, including topics that are created later; this is the default
+    #[arg(long, conflicts_with = "topics")]
+    pub all: bool,
+
+    /// Show the effect and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
 /// Arguments of `delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {

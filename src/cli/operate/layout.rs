@@ -6,9 +6,9 @@ const LABEL_WIDTH: usize = 10;
 const TEXT_WIDTH: usize = 110;
 
 /// The commands that remedies name. Behind "truemirror", any other word is prose.
-const VERBS: [&str; 12] = [
-    "check", "describe", "failover", "plan", "recover", "replay", "resume", "reverse", "run",
-    "start", "status", "switch",
+const VERBS: [&str; 14] = [
+    "check", "delete", "describe", "failover", "finish", "plan", "recover", "replay", "resume",
+    "reverse", "run", "start", "status", "switch",
 ];
 
 /// Without a final line feed. Further lines begin below the first one.

@@ -16,6 +16,7 @@ mod console;
 mod describe;
 mod epochs;
 mod findings;
+pub(crate) mod finish;
 mod follow;
 mod forecast;
 mod invocation;
@@ -48,9 +49,9 @@ use truemirror_wire::mirror_rpc::{
 };
 
 pub use self::arguments::{
-    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, LimitArgs, ListArgs,
-    MirrorArgs, PauseArgs, RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, StopArgs,
-    StopFlags, SwitchArgs, SwitchFlags, topic_pattern,
+    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FinishArgs, FinishFlags,
+    LimitArgs, ListArgs, MirrorArgs, PauseArgs, RemovalFlags, ResumeArgs, RouteArgs, StartArgs,
+    StatusArgs, StopArgs, StopFlags, SwitchArgs, SwitchFlags, topic_pattern,
 };
 use self::change::{Change, TopicCommand};
 use self::console::print;

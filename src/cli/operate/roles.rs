@@ -36,6 +36,31 @@ pub(super) fn shares(verdict: &Verdict) -> Option<String> {
     ))
 }
 
+/// The row about the topics that are no longer mirrored.
+pub(super) fn finished(verdict: &Verdict) -> Option<String> {
+    let clusters = [&verdict.source, &verdict.destination]
+        .into_iter()
+        .filter(|cluster| cluster.finished_topics > 0);
+    let counts: Vec<_> = clusters
+        .map(|cluster| {
+            format!(
+                "{} on {}",
+                counted(cluster.finished_topics, "topic"),
+                cluster.name
+            )
+        })
+        .collect();
+
+    let mut lines = Vec::from_iter((!counts.is_empty()).then(|| counts.join(", ")));
+    if verdict.is_finished {
+        lines.push(format!(
+            "Nothing is mirrored any more. To list what is left to remove: truemirror finish --mirror {}",
+            verdict.mirror
+        ));
+    }
+    (!lines.is_empty()).then(|| labelled("Finished", &lines.join("\n")))
+}
+
 pub(super) fn direction(verdict: &Verdict) -> String {
     let Verdict {
         mirror,

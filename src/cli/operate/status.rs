@@ -18,6 +18,7 @@ use super::console::print;
 use super::findings::request_report;
 use super::layout::labelled;
 use super::members::gather;
+use super::roles::finished;
 use super::roles::shares;
 use super::roles::{both_active, direction};
 use super::route::{Route, SEARCH_TIMEOUT};
@@ -156,8 +157,13 @@ impl Status {
             .all(Verdict::is_ready);
         let active = mirrors
             .iter()
-            .flat_map(|verdict| [&verdict.source, &verdict.destination])
-            .filter(|cluster| cluster.active_topics > 0)
+            .flat_map(|verdict| {
+                let clusters = [&verdict.source, &verdict.destination].into_iter();
+                clusters.filter(|cluster| {
+                    cluster.active_topics > 0
+                        || (cluster.finished_topics > 0 && verdict.has_only_finished())
+                })
+            })
             .map(|cluster| cluster.name.clone())
             .collect();
 
@@ -218,7 +224,14 @@ impl Status {
         parts.extend(
             settled
                 .filter(|verdict| verdict.leads() || verdict.pair.is_none())
+                .filter(|verdict| !verdict.has_only_finished())
                 .map(direction),
+        );
+        parts.extend(
+            self.mirrors
+                .iter()
+                .filter(|verdict| verdict.is_local)
+                .filter_map(finished),
         );
 
         let findings = self.findings();

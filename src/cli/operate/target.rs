@@ -35,6 +35,8 @@ impl Target {
 pub(crate) enum Choice<'a> {
     /// The mirror that copies now.
     Active,
+    /// The mirror of the nearest process, for a command that acts on both.
+    Nearest,
     /// Only by name.
     Named,
     /// By name or by the cluster of `--to`, never by the present direction: a repeated command must
@@ -50,7 +52,7 @@ impl<'a> Choice<'a> {
     const fn destination(self) -> Option<&'a str> {
         match self {
             Self::Move { to, .. } => to,
-            Self::Active | Self::Named => None,
+            Self::Active | Self::Nearest | Self::Named => None,
         }
     }
 
@@ -175,6 +177,9 @@ fn only_match(
     if candidates.len() > 1 && choice == Choice::Active {
         candidates.retain(|verdict| verdict.pair.is_none() || verdict.leads());
     }
+    if candidates.len() > 1 && choice == Choice::Nearest {
+        candidates.retain(|verdict| verdict.is_local);
+    }
     if let [only] = *candidates {
         return Ok(only.clone());
     }
@@ -256,7 +261,7 @@ async fn find_process(
 
     let site = &verdict.destination.name;
     let repeat = match choice {
-        Choice::Named | Choice::Move { .. } => "repeat this command".to_owned(),
+        Choice::Nearest | Choice::Named | Choice::Move { .. } => "repeat this command".to_owned(),
         Choice::Active => format!("repeat this command with --mirror {mirror}"),
     };
     let has_sites = route

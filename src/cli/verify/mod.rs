@@ -153,6 +153,7 @@ async fn verify_mirror<'m>(
         upstream.set(&config.state.topic, there);
     }
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
+        .with_states(&here)
         .with_origins(&upstream, destination);
     let copied_back = |name: &str| {
         let reverse_mirrors = there

@@ -115,12 +115,13 @@ mod tests {
                 let [source, destination, theirs] =
                     facts.map(|has| BTreeSet::from_iter(has.then(|| example_rule(name))));
                 let pair = PairedAcls {
-                    active_topics: ActiveTopics {
-                        by_side: BySide {
+                    active_topics: ActiveTopics::new(
+                        BySide {
                             source: ["ours".into()].into(),
                             destination: ["theirs".into()].into(),
                         },
-                    },
+                        [].into(),
+                    ),
                     theirs,
                 };
                 let AclChanges {

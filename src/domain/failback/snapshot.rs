@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::side::BySide;
+use crate::side::{BySide, Side};
 use crate::state_topic::commands::Commands;
 use crate::state_topic::values::{MirrorValue, TopicValue};
 use crate::topics::ending::is_gone;
@@ -143,6 +143,8 @@ pub struct TopicFacts {
     pub is_chosen: bool,
     /// The topic has a [permit](crate::state_topic::permit::Permit) at the destination.
     pub has_permit: bool,
+    /// The cluster that stays active, if `truemirror finish` has ended the mirroring.
+    pub finished_on: Option<Side>,
 }
 
 /// The cluster that clients use, as one mirror sees it.

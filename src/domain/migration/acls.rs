@@ -5,16 +5,18 @@
 //! both clusters have active topics, such an ACL may be granted from the other cluster, but it is
 //! never taken away from there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule, PatternType, Permission, ResourceType};
-use crate::side::BySide;
+use crate::side::{BySide, Side};
 
 /// The topics that applications use on each cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveTopics {
+    /// Includes the finished topics, whose applications still run.
     pub by_side: BySide<BTreeSet<Arc<str>>>,
+    finished: BTreeMap<Arc<str>, Side>,
 }
 
 /// The applications that an ACL may belong to.
@@ -26,6 +28,17 @@ enum Users {
 }
 
 impl ActiveTopics {
+    pub fn new(
+        mut by_side: BySide<BTreeSet<Arc<str>>>,
+        finished: BTreeMap<Arc<str>, Side>,
+    ) -> Self {
+        for (topic, active) in &finished {
+            by_side[active.other()].remove(topic);
+            by_side[*active].insert(Arc::clone(topic));
+        }
+        Self { by_side, finished }
+    }
+
     /// Whether each cluster has an active topic that the ACL applies to. An ACL of another resource
     /// counts for all topics.
     pub(crate) fn covered_by(&self, rule: &AclRule) -> BySide<bool> {
@@ -40,6 +53,11 @@ impl ActiveTopics {
     }
 
     fn users(&self, rule: &AclRule) -> Users {
+        // A finished topic has no standby, whichever cluster is active.
+        if names_one_topic(rule) && self.finished.contains_key(&rule.resource_name) {
+            return Users::Moved;
+        }
+
         match self.covered_by(rule) {
             BySide {
                 destination: false, ..
@@ -126,7 +144,7 @@ mod tests {
             source: ["payments".into()].into(),
             destination: ["orders".into()].into(),
         };
-        ActiveTopics { by_side }
+        ActiveTopics::new(by_side, BTreeMap::new())
     }
 
     fn rules() -> BTreeSet<AclRule> {

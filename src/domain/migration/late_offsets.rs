@@ -77,7 +77,9 @@ impl LeftOut {
     /// "There" is the new cluster.
     pub const fn in_words(self) -> &'static str {
         match self {
-            Self::NotSwitched => "a failover or an older version moved the topic",
+            Self::NotSwitched => {
+                "the topic is finished, or was moved by a failover or an older version"
+            }
             Self::HasMembers => "the group has members there",
             Self::Changed => "its offsets there may have changed since the switch",
             Self::LogsDiffer => "the logs are not known to be equal up to its offsets",

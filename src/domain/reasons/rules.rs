@@ -8,6 +8,7 @@ use super::Code;
 pub struct Rules {
     pub in_check: InCheck,
     pub in_failover: InFailover,
+    pub in_finish: InFinish,
     pub on_page: OnPage,
     pub loss: LossEffect,
     /// The finding blocks a switch in either direction of a pair.
@@ -55,6 +56,18 @@ pub enum InFailover {
     Warns,
 }
 
+/// What `finish` does about a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InFinish {
+    /// The command has its own check, or the finding ends with the mirroring.
+    Omitted,
+    WarnsOfTask,
+    Warns,
+    /// The standby of a pair was active before, and may have records that are not rescued yet.
+    BlocksPair,
+    Blocks,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnPage {
     Ordinary,
@@ -81,6 +94,7 @@ impl Rules {
     pub const BY_SEVERITY: Self = Self {
         in_check: InCheck::Warns,
         in_failover: InFailover::WarnsIfSwitchIsBlocked,
+        in_finish: InFinish::WarnsOfTask,
         on_page: OnPage::Ordinary,
         loss: LossEffect::None,
         concerns_both_mirrors: false,
@@ -142,20 +156,24 @@ impl Code {
 
             // Findings about clusters and processes.
             Self::ClusterSilent => Rules {
+                in_finish: InFinish::Blocks,
                 in_failover: InFailover::Omitted,
                 on_page: OnPage::OwnEntry,
                 ..usual
             },
             Self::OtherSourceCluster | Self::PrefixChanged => Rules {
+                in_finish: InFinish::Blocks,
                 in_check: InCheck::Fails,
                 loss: LossEffect::Unknown,
                 ..usual
             },
             Self::StatesUnread => Rules {
+                in_finish: InFinish::Blocks,
                 loss: LossEffect::Unknown,
                 ..usual
             },
             Self::NoProcess => Rules {
+                in_finish: InFinish::Blocks,
                 in_check: InCheck::WarnsOfStartedPair,
                 is_logged: true,
                 ..usual
@@ -165,21 +183,25 @@ impl Code {
                 ..usual
             },
             Self::PairBroken => Rules {
+                in_finish: InFinish::Omitted,
                 in_check: InCheck::WarnsOfNote,
                 ..usual
             },
             Self::RightsMissing => Rules {
+                in_finish: InFinish::Omitted,
                 in_check: InCheck::FailsOnObstacleOfPair,
                 is_logged: true,
                 ..usual
             },
             Self::SwitchRuns | Self::WritesAfterStop => Rules {
+                in_finish: InFinish::Blocks,
                 on_page: OnPage::OwnEntry,
                 ..usual
             },
 
             // Findings about topics without a running copy.
             Self::Undecided | Self::Conflict => Rules {
+                in_finish: InFinish::Blocks,
                 in_check: InCheck::FailsOnObstacleOfPair,
                 loss: LossEffect::LeavesTopicsOut,
                 concerns_both_mirrors: true,
@@ -208,6 +230,7 @@ impl Code {
                 ..usual
             },
             Self::NotCopied => Rules {
+                in_finish: InFinish::BlocksPair,
                 in_check: InCheck::NoRow,
                 needs_process: true,
                 halts_copy: true,
@@ -215,11 +238,22 @@ impl Code {
                 ..usual
             },
             Self::PartitionFailed => Rules {
+                in_finish: InFinish::BlocksPair,
                 on_page: OnPage::OwnEntry,
                 halts_copy: true,
                 ..usual
             },
-            Self::SourceTopicDeleted | Self::TooManyPartitions | Self::TopicPaused => Rules {
+            Self::SourceTopicDeleted => Rules {
+                in_finish: InFinish::Blocks,
+                halts_copy: true,
+                ..usual
+            },
+            Self::TooManyPartitions => Rules {
+                in_finish: InFinish::BlocksPair,
+                halts_copy: true,
+                ..usual
+            },
+            Self::TopicPaused => Rules {
                 halts_copy: true,
                 ..usual
             },
@@ -270,16 +304,30 @@ impl Code {
             },
 
             // Findings of a migration.
+            Self::NotWritable | Self::OlderVersion | Self::StopRuns => Rules {
+                in_finish: InFinish::Blocks,
+                ..usual
+            },
+            Self::ForeignWriter => Rules {
+                in_finish: InFinish::BlocksPair,
+                ..usual
+            },
+            Self::FinishRuns | Self::RescueTopic => Rules {
+                in_finish: InFinish::Omitted,
+                ..usual
+            },
             Self::NotMirrored => Rules {
                 in_failover: InFailover::Warns,
                 loss: LossEffect::Unknown,
                 ..usual
             },
             Self::GroupLeftBehind => Rules {
+                in_finish: InFinish::Warns,
                 in_check: InCheck::NoRow,
                 ..usual
             },
             Self::OffsetsLeftBehind => Rules {
+                in_finish: InFinish::Warns,
                 in_check: InCheck::NoRow,
                 offsets_differ: true,
                 ..usual
@@ -293,7 +341,6 @@ impl Code {
             Self::RecordsMissing
             | Self::OldFormat
             | Self::RecordsDiffer
-            | Self::ForeignWriter
             | Self::CopyRecordsDeleted
             | Self::DestinationAhead
             | Self::SourceLogReplaced
@@ -309,10 +356,8 @@ impl Code {
             | Self::SourceDamaged
             | Self::TopicStopped
             | Self::BrokerIdBusy
-            | Self::StopRuns
             | Self::Shortfall
             | Self::NotChecked
-            | Self::RescueTopic
             | Self::FenceRemoved
             | Self::RecordsExpired
             | Self::RetentionRaised

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::failback::history::History;
+use crate::side::Side;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{
     MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue,
 };
+use crate::types::TopicId;
 
 impl Draft<'_> {
     /// Records the source cluster id of a mirror. Later only a confirmed id can replace it.
@@ -67,6 +69,7 @@ impl Draft<'_> {
     /// No record is needed to set a topic back: [`Draft::delete_mirror`] has refused a mirror with
     /// an unfinished topic.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
+        self.leave_finished_to_clients(mirror);
         self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
         self.remove_commands(mirror);
 
@@ -85,6 +88,25 @@ impl Draft<'_> {
         for key in keys {
             if self.get(&key).is_some() {
                 self.put(key, None);
+            }
+        }
+    }
+
+    /// A finished topic has only its note, which goes with the mirror. An unknown topic id protects
+    /// each topic of that name from the repair of a later mirror.
+    fn leave_finished_to_clients(&mut self, mirror: &Arc<str>) {
+        for (key, note) in &self.shard.notes {
+            if key.mirror == *mirror && note.finished_on() == Some(&Side::Destination) {
+                let left = StoppedTopicValue {
+                    mirror: Arc::clone(mirror),
+                    destination_topic_id: TopicId::default(),
+                    histories: Vec::new(),
+                };
+                let topic = Arc::clone(&key.topic);
+                self.put(
+                    StateKey::StoppedTopic { topic },
+                    Some(StateValue::StoppedTopic(left)),
+                );
             }
         }
     }

@@ -8,6 +8,7 @@ mod commands;
 mod draft;
 mod epochs;
 mod fill_configs;
+mod finishes;
 mod groups;
 mod mirrors;
 mod notes;

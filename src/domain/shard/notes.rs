@@ -97,7 +97,7 @@ impl Draft<'_> {
     }
 
     /// Nothing would remove the notes of a mirror that has no record.
-    fn may_have_notes(&self, mirror: &Arc<str>) -> bool {
+    pub(super) fn may_have_notes(&self, mirror: &Arc<str>) -> bool {
         self.mirror(mirror).is_some_and(|record| !record.deleting)
     }
 
@@ -161,7 +161,7 @@ impl Draft<'_> {
 
     /// Removes the records of an ended topic from this state partition. They are about topics that
     /// are [gone](crate::topics::ending), and the mirror has removed its ACLs of the name. Or
-    /// their stop is complete, and their source was built anew.
+    /// their stop is complete, and they are finished or their source was built anew.
     #[doc(hidden)]
     pub fn forget_ended(&mut self, ended: &NoteKey) {
         // The mirror's own state partition has the note. If the note is gone there, the removal is
@@ -178,6 +178,10 @@ impl Draft<'_> {
         for key in keys_of_topic {
             self.put(key, None);
         }
-        self.remove_notes(|key| (&key.mirror, &key.topic) == (&ended.mirror, &ended.topic));
+        let is_finished = self.is_finished(&ended.mirror, &ended.topic);
+        self.remove_notes(|key| {
+            (&key.mirror, &key.topic) == (&ended.mirror, &ended.topic)
+                && !(is_finished && key.kind.outlives_finish())
+        });
     }
 }

@@ -30,6 +30,8 @@ impl Draft<'_> {
         addition: Option<Addition>,
         options: StopOptions,
     ) -> Result<(), Refusal> {
+        self.refuse_finished(mirror, topic)?;
+
         let is_active = self.mirror(mirror).is_some_and(|mirror| !mirror.deleting);
         let (old, stop_adds) = match self.topic(mirror, topic) {
             None if addition == Some(Addition::Topic) && is_active => {

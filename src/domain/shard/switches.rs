@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Command, Draft, StopOptions};
+use crate::state_topic::finished::Finished;
 use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
@@ -34,6 +35,8 @@ pub enum SwitchRefusal {
     UnknownTopic { mirror: Arc<str>, topic: Arc<str> },
     #[error("a switch of other topics runs; wait for its end, which truemirror describe shows")]
     OtherSwitchRuns,
+    #[error("topic {0}: {refusal}", refusal = Finished::REFUSAL)]
+    Finished(Arc<str>),
     #[error("too many topics for one switch; switch them in parts with --topics")]
     TooManyTopics,
 }
@@ -55,6 +58,14 @@ impl Draft<'_> {
         is_meant: impl Fn(&Arc<str>) -> bool,
         dry_run: bool,
     ) -> Result<Selected, SwitchRefusal> {
+        if let Some(topic) = options
+            .names
+            .iter()
+            .find(|name| self.is_finished(mirror, name))
+        {
+            return Err(SwitchRefusal::Finished(Arc::clone(topic)));
+        }
+
         let mut named = options.names.iter();
         if let Some(topic) = named.find(|name| self.topic(mirror, name).is_none()) {
             return Err(SwitchRefusal::UnknownTopic {
@@ -104,7 +115,7 @@ impl Draft<'_> {
             let Some(topic) = self.topic(mirror, name) else {
                 continue;
             };
-            if !is_meant(name) || self.has_ended(mirror, name) {
+            if !is_meant(name) || self.has_ended(mirror, name) || self.is_finished(mirror, name) {
                 continue;
             }
 

@@ -79,6 +79,8 @@ impl Draft<'_> {
         change: TopicChange,
         seen_offset: Option<i64>,
     ) -> Result<DesiredState, Refusal> {
+        self.refuse_finished(mirror, topic)?;
+
         let key = topic_key(mirror, topic);
         let record = self.topic(mirror, topic);
         let is_mirror_gone = match self.mirror(mirror) {
@@ -216,7 +218,8 @@ impl Draft<'_> {
         recreating: bool,
     ) -> bool {
         let old = self.topic(mirror, topic).cloned().unwrap_or_default();
-        if recreating && old.desired != DesiredState::Mirroring {
+        if recreating && (old.desired != DesiredState::Mirroring || self.is_finished(mirror, topic))
+        {
             return false;
         }
 

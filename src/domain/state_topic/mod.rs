@@ -4,6 +4,7 @@ pub mod beginning;
 pub mod commands;
 pub mod compaction;
 pub mod differences;
+pub mod finished;
 pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;

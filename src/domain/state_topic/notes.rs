@@ -17,6 +17,7 @@ use super::short_id::ShortId;
 use super::size_limit::RaisedLimit;
 use super::stop::StopNote;
 use crate::access::quotas::QuotaValue;
+use crate::side::Side;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +79,10 @@ pub enum Note {
     /// A planned switch has stopped the topic, so both logs were equal then. The records of its
     /// groups stay, with the exact offsets that the switch has copied.
     Switched,
+    /// `truemirror finish` has ended the mirroring of the topic. This cluster stays active.
+    Finished(Side),
+    /// The same for all topics, including future ones. The key has no topic.
+    MirrorFinished,
 }
 
 impl Note {
@@ -107,6 +112,8 @@ impl Note {
             Self::OtherStateTopic(_) => NoteKind::OtherStateTopic,
             Self::Differences(_) => NoteKind::Differences,
             Self::Switched => NoteKind::Switched,
+            Self::Finished(_) => NoteKind::Finished,
+            Self::MirrorFinished => NoteKind::MirrorFinished,
         }
     }
 
@@ -185,6 +192,13 @@ impl Note {
         }
     }
 
+    pub const fn finished_on(&self) -> Option<&Side> {
+        match self {
+            Self::Finished(active) => Some(active),
+            _ => None,
+        }
+    }
+
     pub const fn compaction(&self) -> Option<&Compaction> {
         match self {
             Self::Compacted(compaction) => Some(compaction),
@@ -221,12 +235,19 @@ pub enum NoteKind {
     OtherStateTopic,
     Differences,
     Switched,
+    Finished,
+    MirrorFinished,
 }
 
 impl NoteKind {
     /// True if the note stays when its mirror is deleted, because a way back needs it.
     pub const fn outlives_mirror(self) -> bool {
         matches!(self, Self::LateStart | Self::Compacted)
+    }
+
+    /// True if the note stays when the other records of a finished topic are removed.
+    pub const fn outlives_finish(self) -> bool {
+        self.outlives_mirror() || matches!(self, Self::Finished | Self::LimitRaised)
     }
 
     /// The key of this note about a whole mirror.

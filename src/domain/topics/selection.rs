@@ -16,6 +16,8 @@ pub struct Candidate<'c> {
     /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that
     /// went round a ring.
     pub is_configured: bool,
+    /// `truemirror finish` has ended its mirroring.
+    pub is_finished: bool,
     pub origin: TopicOrigin,
 }
 
@@ -41,6 +43,7 @@ pub enum TopicSelection {
     /// An internal topic, a rescue topic or the topic of a drill.
     NeverMirrored,
     NotConfigured,
+    Finished,
     /// The destination has the original.
     CopyOfDestination,
 }
@@ -61,6 +64,10 @@ pub fn select(topic: Candidate<'_>) -> TopicSelection {
         return TopicSelection::NotConfigured;
     }
 
+    if topic.is_finished {
+        return TopicSelection::Finished;
+    }
+
     match topic.origin {
         TopicOrigin::Elsewhere => TopicSelection::Selected,
         TopicOrigin::Destination => TopicSelection::CopyOfDestination,
@@ -78,6 +85,7 @@ mod tests {
         name: "a.orders",
         is_internal: false,
         is_configured: true,
+        is_finished: false,
         origin: TopicOrigin::Elsewhere,
     };
 

@@ -2,6 +2,7 @@
 //! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
 mod absence;
+mod acl_commands;
 pub mod contact;
 pub(crate) mod coordinators;
 mod error;

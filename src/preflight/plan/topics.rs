@@ -36,10 +36,12 @@ pub(super) fn count_active(topics: &MirrorTopics) -> usize {
 pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let mirror = pair.mirror.name.as_str();
     if topics.is_empty() {
-        let message = format!(
-            "no topic of {} matches mirror.topics.include",
-            pair.source.name()
-        );
+        let source = pair.source.name();
+        let message = if pair.states.finished(&mirror.into()).is_empty() {
+            format!("no topic of {source} matches mirror.topics.include")
+        } else {
+            format!("truemirror finish has ended the mirroring of all selected topics of {source}")
+        };
         return vec![pair.row(TOPIC, "", Action::Leave).remark(message)];
     }
 

@@ -208,6 +208,7 @@ pub struct Pair<'p> {
 impl Pair<'_> {
     pub(crate) fn selector(&self) -> TopicSelector {
         TopicSelector::new(&self.mirror.name, &self.mirror.topics.filter)
+            .with_states(self.states)
             .with_origins(self.upstream, &self.destination.cluster)
     }
 

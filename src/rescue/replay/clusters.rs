@@ -13,7 +13,6 @@ use truemirror_domain::replay::active::direction_without_pair;
 use truemirror_domain::replay::doubts::RecordedStop;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::Scope;
-use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_domain::topics::rescue::rescued_topic;
@@ -175,11 +174,7 @@ impl<'c> Clusters<'c> {
     }
 
     pub fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {
-        let states = &self.states[rescue.side];
-        states.mirrors().keys().any(|mirror| {
-            let key = NoteKind::Acknowledged.of(mirror, &rescue.place.topic);
-            states.note(&key).is_some()
-        })
+        self.states[rescue.side].is_acknowledged(&rescue.place.topic)
     }
 
     pub fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {

@@ -258,6 +258,7 @@ impl World {
             },
             is_chosen: here.stored.is_chosen,
             has_permit: false,
+            finished_on: None,
         };
         Snapshot {
             link,

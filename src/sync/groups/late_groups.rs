@@ -15,7 +15,7 @@ use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::{GroupValue, commits_key, own_commits};
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Metadata, Topics};
@@ -118,10 +118,11 @@ fn moved_topics(context: &MirrorContext) -> Names {
         moved = &moved & &pairing.plan().active_topics().by_side.destination;
     }
     moved.retain(|topic| {
-        states
+        let was_copied = states
             .model()
             .partition(&MirrorPartition::new(mirror, topic, 0))
-            .is_some()
+            .is_some();
+        was_copied || states.model().is_finished(mirror, topic)
     });
     moved
 }

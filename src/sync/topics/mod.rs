@@ -230,6 +230,7 @@ impl TopicReconciler {
         });
 
         let selector = TopicSelector::new(&context.mirror, &options.filter)
+            .with_states(context.states.model())
             .with_origins(&context.upstream, &context.destination);
         Self {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),

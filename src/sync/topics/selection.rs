@@ -50,6 +50,9 @@ impl Selection {
     pub(super) fn reconciles(&self, context: &Context, name: &Arc<str>, source: &Metadata) -> bool {
         match self.selector.selection(name, source) {
             TopicSelection::NotConfigured => self.awaits_stop(context, name),
+            TopicSelection::Finished => context
+                .record(name)
+                .is_some_and(|record| record.is_unfinished()),
             selection => selection.is_selected(),
         }
     }

@@ -61,7 +61,8 @@ impl Turns {
         name: &Arc<str>,
         at_destination: Option<TopicId>,
     ) -> Admission {
-        if context.pairing.is_none() {
+        // A round has a finished topic only until its stop is complete.
+        if context.pairing.is_none() || context.states.model().is_finished(&context.mirror, name) {
             return Admission::Reconcile;
         }
         let Some(planned) = self.planned.get(name) else {

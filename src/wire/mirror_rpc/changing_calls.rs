@@ -14,6 +14,7 @@ use super::failovers::{
     DescribeStopsRequest,
 };
 use super::migration::DescribeApplicationsRequest;
+use super::migration::FinishMirrorRequest;
 use super::permits::PermitRepairsRequest;
 use super::readiness::DescribeReadinessRequest;
 use super::states::{ReadMirrorStatesRequest, WriteMirrorStatesRequest};
@@ -31,6 +32,7 @@ pub enum OperatorAct {
     Delete,
     Switch,
     Failover,
+    Finish,
     /// The second call of `failover --abandon-source`.
     AbandonSource,
 }
@@ -46,6 +48,7 @@ impl OperatorAct {
             Self::Recover => "recover",
             Self::Delete => "delete",
             Self::Switch => "switch",
+            Self::Finish => "finish",
             Self::Failover | Self::AbandonSource => match typed {
                 Some("stop") => "stop",
                 Some("promote") => "promote",
@@ -120,6 +123,7 @@ changing_calls! {
     ResumeMirrorTopicsRequest: Resume, Topics(topics);
     RecoverMirrorTopicsRequest: Recover, Topics(topics);
     BeginSwitchRequest: Switch, Switch(switch);
+    FinishMirrorRequest: Finish, Topics(topics);
     DeleteClusterMirrorRequest: Delete;
 }
 

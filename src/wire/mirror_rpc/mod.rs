@@ -97,5 +97,5 @@ mirror_responses! {
     DescribeSignsResponse
     ReportCommandResponse
     PermitRepairsResponse
-    DescribeApplicationsResponse
+    DescribeApplicationsResponse FinishMirrorResponse
 }

@@ -173,7 +173,10 @@ pub struct Plan {
     pub link: Link,
     /// The cluster of the topics that have no direction of their own.
     pub new_topics: Direction,
+    /// Has no finished topic, so such a topic gets no act and no [`Standby`].
     pub topics: BTreeMap<Arc<str>, TopicPlan>,
+    /// The finished topics with their active clusters.
+    finished: BTreeMap<Arc<str>, Side>,
     /// The commands of the pair that this site must store. Otherwise a restart during an outage
     /// would forget them, and the next failover would be a conflict.
     pub updates: Vec<Update>,
@@ -194,7 +197,7 @@ impl Plan {
             source: topics_at(Direction::Source),
             destination: topics_at(Direction::Destination),
         };
-        ActiveTopics { by_side }
+        ActiveTopics::new(by_side, self.finished.clone())
     }
 
     /// True if the mirror would begin with this topic of the source, which can be newer than the
@@ -275,9 +278,14 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         link: snapshot.link,
         new_topics: pair.new_direction,
         topics: BTreeMap::new(),
+        finished: BTreeMap::new(),
         updates: Vec::from_iter(pair.update(&topics)),
     };
     for (name, topic) in snapshot.topics.keys().zip(&topics) {
+        if let Some(active) = topic.facts.finished_on {
+            plan.finished.insert(Arc::clone(name), active);
+            continue;
+        }
         plan.topics.insert(Arc::clone(name), topic.plan(&pair));
         plan.updates.extend(topic.update(name));
     }
@@ -418,11 +426,13 @@ impl<'s> Topic<'s> {
             positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
 
         // The lost records can have had a later command, so the remaining ones decide nothing.
-        let lost_records_at = site_with_lost_records(facts, &positions, snapshot);
-        let recorded = if is_released || lost_records_at.is_some() {
-            Direction::Conflict
-        } else {
-            positions.direction()
+        let lost_records_at = site_with_lost_records(facts, &positions, snapshot)
+            .filter(|_| facts.finished_on.is_none());
+        let recorded = match facts.finished_on {
+            Some(Side::Source) => Direction::Source,
+            Some(Side::Destination) => Direction::Destination,
+            None if is_released || lost_records_at.is_some() => Direction::Conflict,
+            None => positions.direction(),
         };
         Self {
             facts,

@@ -1,0 +1,60 @@
+//! The topics whose mirroring `truemirror finish` has ended. Must not decide when it may.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::notes::{NoteKey, NoteKind};
+use crate::side::Side;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Finished {
+    /// Each topic with the cluster that stays active.
+    pub topics: BTreeMap<Arc<str>, Side>,
+    /// The mirror begins with no new topic either.
+    pub is_whole_mirror: bool,
+}
+
+impl Finished {
+    pub const REFUSAL: &str = "truemirror finish has ended the mirroring of this topic; only a \
+                               mirror with another name can copy it again";
+
+    /// Each of these notes says that the topic is finished.
+    pub fn keys(mirror: &Arc<str>, topic: &Arc<str>) -> [NoteKey; 2] {
+        [
+            NoteKind::Finished.of(mirror, topic),
+            NoteKind::MirrorFinished.of_mirror(mirror),
+        ]
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty() && !self.is_whole_mirror
+    }
+
+    pub fn has(&self, topic: &str) -> bool {
+        self.is_whole_mirror || self.topics.contains_key(topic)
+    }
+
+    pub fn includes(&self, other: &Self) -> bool {
+        (self.is_whole_mirror || !other.is_whole_mirror)
+            && other
+                .topics
+                .keys()
+                .all(|topic| self.topics.contains_key(topic))
+    }
+
+    /// The topics that stay active on this cluster.
+    pub fn active_on(&self, side: Side) -> impl Iterator<Item = &Arc<str>> {
+        self.topics
+            .iter()
+            .filter_map(move |(topic, active)| (*active == side).then_some(topic))
+    }
+
+    /// The same for the mirror in the opposite direction.
+    #[must_use]
+    pub fn reversed(mut self) -> Self {
+        for active in self.topics.values_mut() {
+            *active = active.other();
+        }
+        self
+    }
+}

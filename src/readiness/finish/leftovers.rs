@@ -1,0 +1,332 @@
+//! Lists what truemirror has left on both clusters after a finish, as a shell script that removes it.
+//! Must not remove anything.
+//!
+//! The order is safe: a process without its state topic would begin to mirror again, so the
+//! processes go first, and the ACLs that they need go last.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::seen::Seen;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_domain::topics::read_only::is_probe;
+use truemirror_domain::topics::rescue::JOURNAL_TOPIC;
+use truemirror_domain::topics::size_limit::RETENTION_BYTES;
+use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_inventory::ClusterInventory;
+use truemirror_kafka::cluster::tools::quoted;
+
+use crate::view::MirrorView;
+use crate::words::in_words;
+
+/// Every client without authentication has this principal, so its ACLs are not truemirror's.
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+#[derive(Default)]
+struct Script {
+    paragraphs: Vec<String>,
+}
+
+impl Script {
+    fn comment(&mut self, text: &str) {
+        self.paragraphs.push(commented(text));
+    }
+
+    /// Adds nothing without a command.
+    fn step(&mut self, text: &str, commands: Vec<String>) {
+        if !commands.is_empty() {
+            self.paragraphs
+                .push(commented(text) + &commands.join("\n") + "\n");
+        }
+    }
+}
+
+fn commented(text: &str) -> String {
+    text.lines().flat_map(|line| ["# ", line, "\n"]).collect()
+}
+
+/// The caller knows that no application needs a record of these topics.
+fn delete_topics(inventory: &ClusterInventory, topics: &[Arc<str>]) -> Option<String> {
+    let clearance = Destruction::AdvisedDeletion {
+        own_records: Some(0),
+    }
+    .clearance()?;
+    (!topics.is_empty()).then(|| inventory.cluster.tools().delete_topics(topics, clearance))
+}
+
+fn acls_of(inventory: &ClusterInventory) -> impl Iterator<Item = &AclRule> {
+    inventory
+        .access
+        .value()
+        .into_iter()
+        .flat_map(|access| access.acls.iter().flatten())
+}
+
+impl MirrorView<'_> {
+    #[truemirror_host::boxed]
+    pub(super) async fn leftovers(&self, finished: &Finished) -> String {
+        let mut script = Script::default();
+        for side in Side::BOTH {
+            self.add_fences(&mut script, side, finished);
+            self.add_rescue_topics(&mut script, side, finished).await;
+        }
+        self.add_raised_limits(&mut script, finished).await;
+
+        if finished.is_whole_mirror {
+            self.add_removal(&mut script).await;
+        }
+        script.paragraphs.join("\n")
+    }
+
+    fn add_fences(&self, script: &mut Script, side: Side, finished: &Finished) {
+        let inventory = self.cluster(side);
+        let name = inventory.name();
+        if let Seen::Unknown(cause) = &inventory.listing {
+            return script.comment(&format!(
+                "{name} is unreachable, so this list leaves it out: {cause}"
+            ));
+        }
+        if let Seen::Unknown(cause) = &inventory.access {
+            return script.comment(&format!("This list leaves out the ACLs on {name}: {cause}"));
+        }
+
+        let is_retired = |topic: &Arc<str>| finished.topics.get(topic) == Some(&side.other());
+        let denials = acls_of(inventory).filter(|rule| is_denial(rule));
+        let (fences, mut of_deleted): (Vec<_>, Vec<_>) =
+            denials.partition(|rule| is_retired(&rule.resource_name));
+        let tools = inventory.cluster.tools();
+
+        let fenced: BTreeSet<_> = fences.iter().map(|rule| &rule.resource_name).collect();
+        let open = finished
+            .active_on(side.other())
+            .filter(|topic| !fenced.contains(topic) && !inventory.lacks_topic(topic));
+        let open = Vec::from_iter(open.cloned());
+        if !open.is_empty() {
+            script.comment(&format!(
+                "{name} has no write fence for {}, so keep producers away from it.",
+                in_words(&open)
+            ));
+        }
+        if !fences.is_empty() {
+            script.comment(&format!(
+                "{name} keeps its write fence. Remove it only to use these topic names there again:\n{}",
+                tools.remove_acls(fences).join("\n")
+            ));
+        }
+
+        of_deleted.retain(|rule| {
+            let topic = &rule.resource_name;
+            let is_ours = self.inspector.selector.filter().matches(topic) && &**topic != "*";
+            finished.has(topic) && is_ours && inventory.lacks_topic(topic)
+        });
+        let text = format!(
+            "Remove the write fences of deleted topics on {name}, unless you created them."
+        );
+        script.step(&text, tools.remove_acls(of_deleted));
+    }
+
+    async fn add_rescue_topics(&self, script: &mut Script, side: Side, finished: &Finished) {
+        let inventory = self.cluster(side);
+        let name = inventory.name();
+        let is_ours =
+            |topic: &str| finished.has(topic) && self.inspector.selector.filter().matches(topic);
+        let rescue = self.rescue_topics_on(side, is_ours).await;
+
+        let text = format!(
+            "Delete the rescue topics on {name}. Their records were replayed or dismissed."
+        );
+        script.step(
+            &text,
+            Vec::from_iter(delete_topics(inventory, &rescue.settled)),
+        );
+        if !rescue.waiting.is_empty() {
+            script.comment(&format!(
+                "These rescue topics on {name} are not known to be replayed, so they stay: {}",
+                rescue.waiting.join(", ")
+            ));
+        }
+    }
+
+    /// Only the owner of the topic can tell when the limit may go back, because no process watches
+    /// it any more.
+    async fn add_raised_limits(&self, script: &mut Script, finished: &Finished) {
+        let raised_by = |states: &ReadModel, mirror| {
+            states.note_values(NoteKind::LimitRaised, mirror, Note::raised_limit)
+        };
+        let mut limits = raised_by(self.states, self.mirror);
+        if let Some((pairing, states)) = self.pairing.zip(self.pair_states) {
+            limits.extend(raised_by(states, &pairing.names.pair));
+        }
+
+        for side in Side::BOTH {
+            let active = self.cluster(side);
+            let topics = Vec::from_iter(
+                finished
+                    .active_on(side)
+                    .filter(|topic| limits.contains_key(*topic))
+                    .cloned(),
+            );
+            for (topic, in_force) in active.config_numbers(&topics, RETENTION_BYTES).await {
+                if let Some(limit) = limits.get(&topic).filter(|limit| limit.raised == in_force) {
+                    script.comment(&format!(
+                        "When retention has removed the copied records of {topic}, lower its raised limit:\n\
+                         {} --add-config {RETENTION_BYTES}={}",
+                        active.cluster.tools().topic_configs("--alter", &topic),
+                        limit.original
+                    ));
+                }
+            }
+        }
+    }
+
+    /// The steps that remove truemirror itself from each cluster that no other mirror needs.
+    async fn add_removal(&self, script: &mut Script) {
+        let needed_by = BySide::from_fn(|side| self.mirrors_that_need(side));
+        if let Some(others) = &needed_by.destination {
+            return script.comment(&format!(
+                "truemirror is still needed for {others}. Finish that before you remove it."
+            ));
+        }
+
+        let mut clusters = vec![self.destination];
+        match &needed_by.source {
+            Some(others) => script.comment(&format!(
+                "{} keeps truemirror for {others}.",
+                self.source.name()
+            )),
+            None if self.source.listing.is_known() => clusters.insert(0, self.source),
+            None => {}
+        }
+
+        let state_topic = [Arc::from(self.inspector.state_topic.as_str())];
+        let mut sites = clusters.clone();
+        sites.retain(|cluster| !cluster.lacks_topic(&self.inspector.state_topic));
+        script.comment(&format!(
+            "Before the next commands, stop truemirror on all hosts at {}, disable its service,\n\
+             and remove its configuration and credential files.",
+            Vec::from_iter(sites.iter().map(|site| site.name())).join(" and ")
+        ));
+
+        let mut commands = Vec::new();
+        for cluster in &clusters {
+            commands.extend(self.topic_and_group_removals(cluster).await);
+        }
+        script.step(
+            "Delete its own topics and groups. A group is empty after the session timeout.",
+            commands,
+        );
+        script.step(
+            "Delete its state.",
+            sites
+                .iter()
+                .filter_map(|site| delete_topics(site, &state_topic))
+                .collect(),
+        );
+        for cluster in clusters {
+            self.add_own_acls(script, cluster);
+        }
+    }
+
+    /// The unfinished mirrors that need truemirror's state or ACLs on a cluster, in words.
+    fn mirrors_that_need(&self, side: Side) -> Option<String> {
+        let cluster_id = self.cluster(side).cluster.cluster_id().unwrap_or_default();
+        let has_state_topic = self
+            .cluster(side)
+            .topic_id(&self.inspector.state_topic)
+            .is_some();
+        if has_state_topic
+            && self
+                .states_on(side)
+                .is_none_or(|states| !states.is_loaded())
+        {
+            return Some("the mirrors in a state topic that it cannot read".to_owned());
+        }
+
+        let mut needing = Vec::new();
+        for recorded_on in Side::BOTH {
+            let Some(states) = self.states_on(recorded_on) else {
+                continue;
+            };
+            needing.extend(states.mirrors().into_keys().filter(|mirror| {
+                (recorded_on == side || states.is_of(mirror, &cluster_id))
+                    && !states.finished(mirror).is_whole_mirror
+            }));
+        }
+        (!needing.is_empty()).then(|| format!("mirror {}", needing.join(", ")))
+    }
+
+    async fn topic_and_group_removals(&self, inventory: &ClusterInventory) -> Vec<String> {
+        let tools = inventory.cluster.tools();
+        let listed = inventory
+            .metadata()
+            .into_iter()
+            .flat_map(|listing| listing.topics.keys());
+        let own = listed
+            .map(|name| tools.topic(name))
+            .filter(|name| *name == JOURNAL_TOPIC || is_of_drill(name));
+        let mut commands = Vec::from_iter(delete_topics(
+            inventory,
+            &Vec::from_iter(own.map(Arc::from)),
+        ));
+
+        let mut groups = Vec::new();
+        match inventory.groups(&is_of_drill).await {
+            Ok(of_drills) => groups.extend(of_drills.offsets.into_iter().map(|(group, _)| group)),
+            Err(_) => commands.push(format!(
+                "# {} did not list the groups of drills.",
+                inventory.name()
+            )),
+        }
+        if !inventory.lacks_topic(&self.inspector.state_topic) {
+            groups.push(Arc::clone(&self.inspector.group));
+        }
+
+        let tool = tools.command("kafka-consumer-groups.sh");
+        commands.extend(
+            groups
+                .iter()
+                .map(|group| format!("{tool} --delete --group {}", quoted(group))),
+        );
+        commands
+    }
+
+    fn add_own_acls(&self, script: &mut Script, inventory: &ClusterInventory) {
+        let name = inventory.name();
+        let principal_on = |cluster: &ClusterInventory| {
+            cluster
+                .cluster
+                .tools()
+                .own_principal()
+                .filter(|principal| principal != ANONYMOUS)
+        };
+        let own = principal_on(inventory);
+        let on_either = [self.source, self.destination].map(principal_on);
+
+        // A mirror that copies all ACLs also copies those of its principal on the other cluster.
+        let copied = self.copied_acls();
+        let rules: Vec<_> = acls_of(inventory)
+            .filter(|rule| {
+                let principal = Some(rule.principal.to_string());
+                is_probe(rule)
+                    || principal == own
+                    || (on_either.contains(&principal) && copied.contains(rule))
+            })
+            .collect();
+
+        if rules.is_empty() && acls_of(inventory).next().is_some() {
+            script.comment(&format!(
+                "No ACL on {name} is known to be truemirror's. Revoke its access there yourself."
+            ));
+        }
+        let text = format!(
+            "Remove its ACLs on {name}, unless an application shares the principal. Then delete its user."
+        );
+        script.step(&text, inventory.cluster.tools().remove_acls(rules));
+    }
+}
