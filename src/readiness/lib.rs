@@ -22,6 +22,7 @@ mod foreign_writes;
 mod hidden_topics;
 mod kept_acls;
 mod last_command;
+mod late_records;
 mod late_start;
 mod left_groups;
 pub mod loss;

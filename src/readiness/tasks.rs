@@ -36,11 +36,12 @@ impl MirrorView<'_> {
         findings.extend(self.shortfall(incomplete_topics.unwrap_or_default()));
         findings.extend(incomplete);
         findings.extend(self.commits_ahead());
-        findings.extend(self.writes_after_stop(&records));
+        findings.extend(self.late_records_finding(&records));
         findings.extend(self.missing_records());
         findings.extend(self.expired_records());
         findings.extend(self.removed_fences());
         findings.extend(self.rescue_topics(&records, &acknowledged).await);
+        findings.extend(Box::pin(self.rescued_late_records()).await);
         findings
     }
 
@@ -77,19 +78,6 @@ impl MirrorView<'_> {
         let remedy =
             format!("keep the original at {source}, and decide which cluster its clients use");
         self.task(Code::IncompleteCopy, texts, &remedy)
-    }
-
-    fn writes_after_stop(&self, records: &TopicRecords) -> Option<Finding> {
-        let texts = records.iter().filter_map(|(name, record)| {
-            // In a conflict, the source may well be the right cluster for its producers.
-            let writes = record
-                .late_writes()
-                .filter(|_| !self.conflicts.contains(name))?;
-            let text = writes.in_words(self.source.name(), self.kind_of_move(name).name());
-            Some((Arc::clone(name), text))
-        });
-        let remedy = format!("move the producers to {}", self.destination.name());
-        self.task(Code::WritesAfterStop, texts.collect(), &remedy)
     }
 
     fn missing_records(&self) -> Option<Finding> {

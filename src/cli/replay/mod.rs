@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use truemirror_config::{Config, Mirror};
+use truemirror_domain::names::abridged;
 use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
-use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic};
+use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, late_offsets};
 use truemirror_rescue::replay::{Journal, OnDoubt, Outcome, Reach, Replay, ReplayError, Sibling};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::Selection;
@@ -22,6 +23,7 @@ use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
 use self::job::{Job, Mode};
 use self::report::{Ending, Row};
 use self::summary::Summary;
+use crate::exit;
 use crate::operate::TopicArgs;
 
 /// Arguments of `replay`.
@@ -60,6 +62,11 @@ pub(crate) enum ReplayCommandError {
     NoConsent,
     #[error("no rescue topic belongs to {0}. To see the rescue topics, run: truemirror status")]
     NoRescueTopic(Arc<str>),
+    #[error(
+        "{cluster} has late records that are in no rescue topic yet: {offsets}\n\
+         To get the steps that bring them over, run: truemirror status"
+    )]
+    NotRescued { cluster: String, offsets: String },
     #[error(transparent)]
     Clusters(#[from] ClustersError),
     #[error(transparent)]
@@ -85,6 +92,10 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     }
 
     let mut jobs = find_jobs(config, args).await?;
+    if jobs.is_empty() && !args.json {
+        refuse_late_records(config, args).await?;
+    }
+
     let mut confirmed_warnings = Vec::new();
     if needs_consent && jobs.iter().any(|job| job.replay.is_ok()) {
         let rows = run_jobs(&jobs, Mode::Preview).await;
@@ -119,7 +130,31 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(ReplayCommandError::Output)?;
-    Ok(Summary::of(&rows))
+    let summary = Summary::of(&rows);
+    if summary.exit_code == exit::DONE {
+        refuse_late_records(config, args).await?;
+    }
+    Ok(summary)
+}
+
+/// Exit code 0 would say that the active cluster has all records of the selected topics.
+async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
+    const NAMED_PARTITIONS: usize = 20;
+    let selection = args.topics.selection();
+
+    for mirror in mirrors(config, args.mirror.as_deref())? {
+        let mut by_topic = late_offsets(config, mirror).await?;
+        by_topic.retain(|topic, _| selection.contains(topic));
+
+        let offsets = Vec::from_iter(by_topic.into_values().flatten());
+        if !offsets.is_empty() {
+            return Err(ReplayCommandError::NotRescued {
+                cluster: config.cluster_names(mirror).source,
+                offsets: abridged(&offsets, NAMED_PARTITIONS),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// The mirror of this name or with this pair, or all mirrors.

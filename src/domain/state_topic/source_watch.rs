@@ -111,6 +111,24 @@ impl SourceWatch {
         })
     }
 
+    /// For each partition of `topic` with late records: their offsets in words.
+    #[doc(hidden)]
+    pub fn late_offsets(&self, topic: &str) -> Vec<String> {
+        let late = self
+            .partitions
+            .iter()
+            .enumerate()
+            .filter(|(_, watched)| watched.records > 0);
+        late.map(|(index, watched)| {
+            let last = watched.end.saturating_sub(1);
+            format!(
+                "offsets {} to {last} of {topic}-{index}",
+                watched.first_offset
+            )
+        })
+        .collect()
+    }
+
     /// This watch after its end.
     #[doc(hidden)]
     pub fn ended(&self) -> Self {

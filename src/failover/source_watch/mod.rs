@@ -1,6 +1,6 @@
-//! Watches the source of stopped topics for a day, in the process that coordinates the mirror, and
-//! records the writes of forgotten producers. Must not decide:
-//! `domain::failover::forgotten_producers` does. A stop never waits for this job.
+//! Watches the source of stopped topics, in the process that coordinates the mirror, and records the
+//! writes of forgotten producers. Must not decide: `domain::failover::forgotten_producers` does. A
+//! stop never waits for this job.
 
 mod reads;
 
@@ -124,6 +124,13 @@ impl WatchJob {
         records
     }
 
+    /// A migration takes weeks, and no reverse mirror would notice a late record. So the watch after
+    /// such a switch begins at its offset, and does not end after a day.
+    fn is_migrated(&self, topic: &Arc<str>) -> bool {
+        let MirrorContext { mirror, states, .. } = &self.context;
+        states.pairing(mirror).is_none() && states.model().is_switched(mirror, topic)
+    }
+
     /// The stopped topics that have no watch yet, and in a full round those with a running one too.
     fn topics_of_round(&mut self, is_full_round: bool) -> WatchedTopics {
         let records = self.records_to_watch();
@@ -146,8 +153,12 @@ impl WatchJob {
 
             let since = self.watched_since.entry(Arc::clone(&name));
             let watched_for = since.or_insert_with(Instant::now).elapsed();
+            let watch = match &record.source_watch {
+                Some(running) if self.is_migrated(&name) => running.clone(),
+                recorded => aged(recorded.as_ref(), now_ms, watched_for),
+            };
             let topic = WatchedTopic {
-                watch: aged(record.source_watch.as_ref(), now_ms, watched_for),
+                watch,
                 record,
                 old_tail: 0,
             };
@@ -301,8 +312,16 @@ impl WatchJob {
                         .filter(|copy| copy.ids() == (ids.source, ids.destination));
                     copy.map_or(0, |copy| copy.copied_end)
                 });
+                let mut watched = *watched;
+                if watched.end < 0
+                    && self.is_migrated(name)
+                    && let Some(offset) = model.switched_at(mirror, &key.partition, ids)
+                {
+                    watched.end = offset;
+                }
+
                 let log = Log::new(source, &key.partition, watch.topic_id).within(*request_timeout);
-                looks.push((log, Look::new(*watched, *end, successor, tail_start)));
+                looks.push((log, Look::new(watched, *end, successor, tail_start)));
             }
         }
         looks
@@ -358,7 +377,7 @@ impl WatchJob {
             info!(
                 %mirror,
                 topics = begun,
-                "truemirror watches the source of stopped topics for a day"
+                "truemirror watches the source of stopped topics for late records"
             );
         }
     }

@@ -79,6 +79,27 @@ async fn read_cluster(
     Ok((listed, states))
 }
 
+/// By topic, in words: the offsets that producers have written to the source after a stop. Without a
+/// pair, no repair saves them in a rescue topic by itself.
+pub async fn late_offsets(
+    config: &Config,
+    mirror: &Mirror,
+) -> Result<BTreeMap<Arc<str>, Vec<String>>, ClustersError> {
+    if mirror.pair.is_some() {
+        return Ok(BTreeMap::new());
+    }
+
+    let name = config.cluster_names(mirror).destination;
+    let (_, states) = read_cluster(config, Endpoint::destination(config), &name).await?;
+    let watches = states.pick_topics(&mirror.name.as_str().into(), |record| {
+        record.source_watch.clone()
+    });
+    Ok(watches
+        .iter()
+        .map(|(topic, watch)| (Arc::clone(topic), watch.late_offsets(topic)))
+        .collect())
+}
+
 /// The records that the mirrors into a cluster have of a topic, by mirror.
 fn records_of(states: &ReadModel, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
     let mirrors = states.mirrors().into_keys();

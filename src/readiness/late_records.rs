@@ -1,0 +1,145 @@
+//! The task about records that a forgotten producer has written to the source of a moved topic, with
+//! the steps that bring them over. Must not read a log: `failover::source_watch` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_config::way_back;
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::write_fence::ClusterAcls;
+
+use crate::verdict::{Finding, Severity};
+use crate::view::MirrorView;
+use crate::words::{in_command, in_words};
+
+const NAMED_PARTITIONS: usize = 20;
+
+impl MirrorView<'_> {
+    pub(crate) fn late_records_finding(
+        &self,
+        records: &BTreeMap<Arc<str>, TopicValue>,
+    ) -> Option<Finding> {
+        // In a conflict, the source may well be the right cluster for its producers.
+        let late: BTreeMap<_, _> = records
+            .iter()
+            .filter(|(name, record)| {
+                record.late_writes().is_some() && !self.conflicts.contains(*name)
+            })
+            .filter_map(|(name, record)| Some((Arc::clone(name), record.source_watch.as_ref()?)))
+            .collect();
+        let (first, watch) = late.first_key_value()?;
+        let topics = Vec::from_iter(late.keys().cloned());
+
+        let writes = watch
+            .late_writes()?
+            .in_words(self.source.name(), self.kind_of_move(first).name());
+        let ranges: Vec<_> = late
+            .iter()
+            .flat_map(|(name, watch)| watch.late_offsets(name))
+            .collect();
+        let mut lines = vec![
+            format!("{}: {writes}", in_words(&topics)),
+            abridged(&ranges, NAMED_PARTITIONS),
+        ];
+        lines.extend(self.allowed_writers(&topics));
+
+        let remedy = format!(
+            "move the producers to {}\n{}",
+            self.destination.name(),
+            self.late_record_steps(&topics)
+        );
+        Some(
+            Finding::new(
+                Severity::Task,
+                Code::WritesAfterStop,
+                lines.join("\n"),
+                remedy,
+            )
+            .about(topics),
+        )
+    }
+
+    fn allowed_writers(&self, topics: &[Arc<str>]) -> Option<String> {
+        let acls = ClusterAcls::new(self.source.access.value()?.acls.clone()?);
+        acls.writers_in_words(
+            topics,
+            self.source.cluster.tools().own_principal().as_deref(),
+        )
+    }
+
+    /// A reverse mirror rescues the records when it repairs the source.
+    fn late_record_steps(&self, topics: &[Arc<str>]) -> String {
+        // The other mirror of a pair has its own finding, with the command for its repair.
+        if self.pairing.is_some() {
+            return self.dismissal(topics);
+        }
+
+        let BySide {
+            source,
+            destination,
+        } = self.names();
+        let settings = &self.inspector.mirror.topics;
+        if !settings.filter.prefix.is_empty() || settings.start != Start::Earliest {
+            return format!(
+                "have the application send these records to {destination} again\n{}",
+                self.dismissal(topics)
+            );
+        }
+
+        let mirror = self.mirror;
+        let names = in_command(topics);
+        let dismiss = self.command("recover", topics);
+        format!(
+            "to bring the records to {destination}, run a reverse mirror for a moment:\n\
+             1. write its file, and include only these topics: truemirror reverse --mirror {mirror} > back.toml\n\
+             2. grant the permissions that this prints: truemirror check --config back.toml --grants --for replay\n\
+             3. start it in another terminal: truemirror run --config back.toml\n\
+             4. save the records and recreate the topics on {source}: truemirror recover --config back.toml --mirror {back} --topics {names}\n\
+             5. when status names a rescue topic, send it: truemirror replay --config back.toml --topics {names}\n\
+             6. end the reverse mirror: truemirror finish --config back.toml\n\
+             7. forget it, then stop its process: truemirror delete --config back.toml --mirror {back}\n\
+             if nobody needs the records, dismiss this task: {dismiss}",
+            back = way_back(mirror)
+        )
+    }
+
+    /// The tasks for the rescue topics that reverse mirrors have left on the source of a mirror
+    /// without a pair. Their repair has ended the task about the late records.
+    pub(crate) async fn rescued_late_records(&self) -> Vec<Finding> {
+        let source_states = self
+            .inspector
+            .upstream
+            .model()
+            .filter(|_| self.pairing.is_none());
+        let Some((states, cluster_id)) = source_states.zip(self.destination.cluster.cluster_id())
+        else {
+            return Vec::new();
+        };
+
+        let mut findings = Vec::new();
+        for mirror in states.mirrors().keys() {
+            if states.is_of(mirror, &cluster_id) {
+                let acknowledged = states.noted_topics(NoteKind::Acknowledged, mirror);
+                let reverse = self.reversed(mirror, states);
+                findings.extend(
+                    reverse
+                        .rescue_topics(&states.topics(mirror), &acknowledged)
+                        .await,
+                );
+            }
+        }
+
+        for finding in &mut findings {
+            finding.remedy.insert_str(
+                0,
+                "add --config with the file of the reverse mirror to these commands\n",
+            );
+        }
+        findings
+    }
+}
