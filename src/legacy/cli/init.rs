@@ -39,6 +39,7 @@ pub struct InitFlags {
     /// The protocols in front of the addresses.
     schemes: BySide<Vec<&'static str>>,
     pair: Option<BySide<String>>,
+    migration: bool,
     copy_acls: bool,
     keep_prefix: bool,
     takeover: TakeoverArgs,
@@ -69,6 +70,7 @@ impl From<setup::InitArgs> for InitFlags {
                 destination: Servers::join(&args.destination).schemes,
             },
             pair: args.pair,
+            migration: args.migration,
             copy_acls: args.copy_acls,
             keep_prefix: args.keep_prefix,
             takeover: args.takeover,
@@ -128,6 +130,7 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
         mirror: args.mirror.clone(),
         force: args.force,
         pair: flags.pair,
+        migration: flags.migration,
         copy_acls: flags.copy_acls,
         keep_prefix: flags.keep_prefix,
         takeover: flags.takeover,

@@ -48,6 +48,10 @@ pub struct InitArgs {
     /// Write one file for both directions, and name the active cluster and its standby
     #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
     pub pair: Option<BySide<String>>,
+    /// Prepare a migration instead of a standby: name the clusters old and new, and copy the ACLs
+    #[arg(long, conflicts_with = "keep_prefix")]
+    pub migration: bool,
+
     /// Copy the ACLs, so that applications can work at the standby after a switch
     #[arg(long)]
     pub copy_acls: bool,

@@ -91,6 +91,7 @@ pub(super) struct Settings {
     pub(super) groups_exclude: Vec<String>,
     pub(super) groups_seconds: Option<u32>,
     pub(super) is_pair: bool,
+    pub(super) is_migration: bool,
     pub(super) starts_at_end: bool,
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,

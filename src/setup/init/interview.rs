@@ -9,14 +9,16 @@ use super::arguments::{InitArgs, Servers};
 use super::cluster_input::{Given, detect};
 use super::draft::{Detected, Draft, Settings, user_topics};
 use super::files::Files;
+use super::names::MIGRATION_NAMES;
+use super::names::STANDBY_NAMES;
 use super::prompt::Prompt;
 use super::request::{Request, Requested};
 use super::security::Keys;
 use super::text::shortened;
 use super::{InitError, old_copies, print, takeover};
 
-/// Asks for the names of the clusters, so that all later questions can use them, and for the way
-/// back. `--pair` and `--from` have decided both.
+/// Asks for the job, for the names of the clusters, so that all later questions can use them, and
+/// for the failback. `--migration`, `--pair` and `--from` have decided all of this.
 pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<(), StdinError> {
     let ([mirror], None) = (
         request.mirrors.as_mut_slice(),
@@ -25,10 +27,21 @@ pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<()
         return Ok(());
     };
 
+    let is_migration = prompt.read(
+        "Is this a migration or a standby?",
+        Some("standby"),
+        is_migration,
+    )?;
+    let (defaults, role) = if is_migration {
+        (MIGRATION_NAMES, "new cluster")
+    } else {
+        (STANDBY_NAMES, "standby")
+    };
+
     let question = "Name of the active cluster, which clients use now";
-    let active = prompt.read(question, Some("main"), checked_name)?;
-    let question = "Name of the standby, which gets the copies";
-    let standby = prompt.read(question, Some("backup"), |name| {
+    let active = prompt.read(question, Some(defaults.source), checked_name)?;
+    let question = format!("Name of the {role}, which gets the copies");
+    let standby = prompt.read(&question, Some(defaults.destination), |name| {
         if name == active {
             return Err(format!("{active} is the active cluster: type another name"));
         }
@@ -38,10 +51,19 @@ pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<()
     let question = format!(
         "Do you want to switch back later? truemirror then runs at {active} and at {standby}."
     );
-    mirror.settings.is_pair = prompt.confirm(&question, "yes")?;
+    mirror.settings.is_pair = prompt.confirm(&question, if is_migration { "no" } else { "yes" })?;
+    mirror.settings.is_migration = is_migration;
     mirror.source.name.chosen = Some(active);
     request.destination.name.chosen = Some(standby);
     Ok(())
+}
+
+fn is_migration(answer: &str) -> Result<bool, String> {
+    match answer.to_lowercase().as_str() {
+        "migration" | "m" => Ok(true),
+        "standby" | "s" => Ok(false),
+        _ => Err("type migration to move to a new cluster, or standby to keep both".to_owned()),
+    }
 }
 
 fn checked_name(name: &str) -> Result<String, String> {
@@ -63,7 +85,7 @@ pub(super) fn choose_prefix(
         return Ok(());
     };
 
-    let is_decided = args.keep_prefix || args.pair.is_some();
+    let is_decided = args.keep_prefix || args.migration || args.pair.is_some();
     let keeps_prefix = match prompt {
         Some(prompt) if !is_decided => {
             let question =
@@ -138,15 +160,15 @@ pub(super) fn draft(
     prompt: Option<&Prompt>,
 ) -> Result<Draft, InitError> {
     let topics = choose_topics(&mirror.topics, &source, prompt)?;
+    let both_have_acls = source.may_have_authorizer && destination.may_have_authorizer;
     let mut settings = Settings {
-        copies_acls: args.copy_acls,
+        copies_acls: args.copy_acls || (args.migration && both_have_acls),
         ..mirror.settings.clone()
     };
 
     if let Some(prompt) = prompt
         && !settings.copies_acls
-        && source.may_have_authorizer
-        && destination.may_have_authorizer
+        && both_have_acls
     {
         let question = format!(
             "Copy the ACLs, so that applications can work at {}?",

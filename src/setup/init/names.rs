@@ -3,7 +3,16 @@
 use std::fmt;
 
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
+
+pub(super) const MIGRATION_NAMES: BySide<&str> = BySide {
+    source: "old",
+    destination: "new",
+};
+pub(super) const STANDBY_NAMES: BySide<&str> = BySide {
+    source: "main",
+    destination: "backup",
+};
 
 /// Shows as `eu`, or without a name as `the source`.
 #[derive(Clone, Debug)]

@@ -74,6 +74,11 @@ pub(super) fn next_steps(
         "",
     ));
 
+    if drafts.iter().any(|draft| draft.settings.is_migration) {
+        let text = "See which topics move together, then follow docs/guide/migration.md:";
+        steps.push(step(text.to_owned(), "describe", " --groups"));
+    }
+
     let mut out = String::from("\nNext steps:\n");
     for (number, Step { text, commands }) in (1..).zip(steps) {
         out.push_str(&format!("{number}. {text}\n"));
@@ -103,8 +108,17 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         return None;
     }
 
+    // A pair gets the permissions for a write fence without a flag. A copy with a prefix is not
+    // meant to replace its original.
+    let needs_fence = |draft: &Draft| !draft.settings.is_pair && draft.settings.prefix.is_none();
+    let purpose = if drafts.iter().any(needs_fence) {
+        " --for switch"
+    } else {
+        ""
+    };
+    let start = format!("truemirror check --config {file} --grants{purpose}");
+
     // --side cannot choose one of several sources.
-    let start = format!("truemirror check --config {file} --grants");
     let [draft] = drafts else {
         return Some(Step {
             text: "Print the commands that grant the rights, and run them as an administrator:"

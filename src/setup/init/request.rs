@@ -14,6 +14,7 @@ use super::draft::Settings;
 use super::mm2::cluster::Cluster;
 use super::mm2::strimzi::Login;
 use super::mm2::{self, input};
+use super::names::MIGRATION_NAMES;
 use super::names::{ClusterName, flag};
 use super::notes::Notes;
 use super::security::Keys;
@@ -57,6 +58,7 @@ fn request_of_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
         topics,
         settings: Settings {
             is_pair: args.pair.is_some(),
+            is_migration: args.migration,
             ..Settings::default()
         },
         prefix: None,
@@ -141,6 +143,7 @@ fn request_of_import(
             topics,
             settings: Settings {
                 is_pair: args.pair.is_some(),
+                is_migration: args.migration,
                 ..flow.settings
             },
             prefix: flow.prefix,
@@ -181,7 +184,10 @@ fn given(side: Side, args: &InitArgs) -> Given {
         servers = servers_of_properties_file(&keys).unwrap_or(servers);
     }
 
-    let chosen = args.pair.as_ref().map(|names| names[side].clone());
+    let chosen = match &args.pair {
+        Some(names) => Some(names[side].clone()),
+        None => (args.migration && args.from.is_empty()).then(|| MIGRATION_NAMES[side].to_owned()),
+    };
     Given {
         name: ClusterName { side, chosen },
         servers,

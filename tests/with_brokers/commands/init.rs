@@ -211,6 +211,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
     let answers = [
+        ("a migration or a standby", ""),
         ("Name of the active cluster", "a b"),
         ("allowed: 1 to 249", "eu"),
         ("Name of the standby", "eu"),

@@ -156,6 +156,7 @@ async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
     let answers = [
+        ("a migration or a standby", ""),
         ("Name of the active cluster", "eu"),
         ("Name of the standby", "us"),
         ("switch back later", ""),
