@@ -31,6 +31,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/clusters.js"),
     include_str!("page/map.js"),
     include_str!("page/sections.js"),
+    include_str!("page/applications.js"),
     include_str!("page/main.js"),
 );
 /// The page shows the remedies of this table.

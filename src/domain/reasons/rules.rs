@@ -193,7 +193,11 @@ impl Code {
                 is_logged: true,
                 ..usual
             },
-            Self::SwitchRuns | Self::WritesAfterStop => Rules {
+            Self::WritesAfterStop => Rules {
+                in_finish: InFinish::Blocks,
+                ..usual
+            },
+            Self::SwitchRuns => Rules {
                 in_finish: InFinish::Blocks,
                 on_page: OnPage::OwnEntry,
                 ..usual

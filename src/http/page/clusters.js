@@ -1,14 +1,15 @@
 // Draws the clusters of each mirror or pair, with the lag, the age of the commits and the way to the other site. Must not ask for data.
 
 /* exported otherPages, pictures */
-/* global count, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
+/* global areFinished, count, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
 
 /** @param {Cluster} cluster @param {Verdict[]} both @param {boolean} hasConflict */
 function clusterBox(cluster, both, hasConflict) {
   const is = (/** @type {"source" | "destination"} */ side) => both.some((one) => leads(one) && one[side].name === cluster.name);
   const isActive = cluster.active_topics > 0 || is("source");
+  const finished = cluster.finished_topics;
   const isDead = cluster.answers === false;
-  const noRole = both[0].pair ? "role unknown" : "not in use";
+  const noRole = finished ? "in use" : both[0].pair && !areFinished(both) ? "role unknown" : "not in use";
   const role = isActive ? `active, ${plural(cluster.active_topics, "topic")}` : is("destination") ? "standby" : noRole;
 
   return element(
@@ -16,6 +17,7 @@ function clusterBox(cluster, both, hasConflict) {
     { class: ["cluster", isActive && "active", (isDead || hasConflict) && "bad"].filter(Boolean).join(" ") },
     element("b", {}, cluster.name),
     element("span", {}, role),
+    finished ? element("span", {}, plural(finished, "finished topic")) : null,
     isDead ? element("span", {}, cluster.is_hindered ? "alive, but not usable" : "does not answer") : null,
     nameOf(cluster) ? element("small", {}, listInWords(cluster.bootstrap_servers ?? [], 1)) : null,
   );
@@ -41,6 +43,7 @@ function commitAgeInWords(verdict) {
   const standby = nameOf(verdict.destination) ?? "the destination";
   const commits = `The commits of groups at ${standby}`;
 
+  if (verdict.has_offsets_left_behind) return `Consumer offsets differ on ${standby} for groups that have not moved with their topics.`;
   if (isKnown(age) && age > 0) return `${commits} are up to ${duration(age)} old. A failover repeats this work.`;
   // An age of 0 is the result of the last round, which says nothing about the time since an outage.
   if (isKnown(age) && !isInterrupted(verdict)) return `${commits} are up to date.`;

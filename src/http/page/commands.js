@@ -15,10 +15,10 @@ function serverOf(status) {
   return address === DEFAULT_SERVER ? undefined : address;
 }
 
-const SWITCH = "--(?:abandon-source|add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|fence|force|grants|json|list|raise-epochs|remove|reset-offsets|to-earliest|to-latest|verbose|wait|yes)(?![\\w-])";
+const SWITCH = "--(?:abandon-source|add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|fence|force|grants|groups|json|list|raise-epochs|remove|reset-offsets|to-earliest|to-latest|verbose|wait|yes)(?![\\w-])";
 /** No value makes a shell run code or a terminal act, because reasons also contain names that any client can choose. */
 const VALUE = String.raw`(?:"User:\$\{[A-Z_]+:\?\}"|\$'(?:[\w.:@/-]|\\\d{3})*'|(?:'[^'\p{Cc}]*'|\\'|[\w.,:@%+=/-])+(?<![.,:]))`;
-const PROGRAM = "truemirror (?:check|describe|failover|pause|plan|recover|replay|resume|run|start|status|stop|switch|verify)|kafka-[a-z-]+\\.sh(?= --)";
+const PROGRAM = "truemirror (?:check|delete|describe|failover|finish|pause|plan|recover|replay|resume|run|start|status|stop|switch|verify)|kafka-[a-z-]+\\.sh(?= --)";
 const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
 const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
@@ -46,10 +46,10 @@ function completed(command, { mirror, topics, server }) {
   let whole = command;
   if (!options.length && !["check", "describe", "plan", "run", "status"].includes(verb)) {
     // These commands move clients or send records, so the page does not choose their topics.
-    if (["failover", "replay", "stop", "switch"].includes(verb) || !topics) return null;
+    if (["delete", "failover", "finish", "replay", "stop", "switch"].includes(verb) || !topics) return null;
     whole += option("mirror", mirror) + option("topics", topics.join(","));
   }
-  const readsConfig = ["check", "plan", "replay", "run", "verify"].includes(verb);
+  const readsConfig = ["check", "plan", "replay", "run", "verify"].includes(verb) || options.includes("--config");
   return server && !readsConfig && !options.includes("--server") ? whole + option("server", server) : whole;
 }
 

@@ -4,7 +4,7 @@ const at = (id) => document.getElementById(id);
 const remedies = readRemedies(at("failures").textContent);
 
 /** The reader's choices; links carry them. */
-const choices = { topic: "", state: "", partition: "", hours: 6 };
+const choices = { topic: "", state: "", open: "", partition: "", hours: 6 };
 let [status, partitions, histories, observed] = [null, [], new Map(), new Map()];
 /** The server's time, and the time of its last answer here. */
 let [now, heardAt, trouble] = [Date.now(), null, ""];
@@ -12,10 +12,11 @@ const isPhone = () => innerWidth <= 640;
 let [listed, cursor, plan, shown] = [isPhone() ? 5 : 20, null, null, []];
 
 let [verdicts, verdictsDue] = [[], 0];
+let [applications, applicationsDue] = [[], 0];
 
 function readAddress() {
   const given = new URLSearchParams(location.hash.slice(1));
-  for (const name of ["topic", "state", "partition"]) choices[name] = given.get(name) ?? "";
+  for (const name of ["topic", "state", "open", "partition"]) choices[name] = given.get(name) ?? "";
   choices.hours = given.get("hours") === "1" ? 1 : 6;
   at("topic").value = choices.topic;
 }
@@ -23,7 +24,7 @@ function readAddress() {
 function choose(changes) {
   Object.assign(choices, changes);
   const given = new URLSearchParams();
-  for (const name of ["topic", "state", "partition"]) if (choices[name]) given.set(name, choices[name]);
+  for (const name of ["topic", "state", "open", "partition"]) if (choices[name]) given.set(name, choices[name]);
   if (choices.hours !== 6) given.set("hours", choices.hours);
   history.replaceState(null, "", given.size ? `#${given}` : location.pathname);
   render();
@@ -62,7 +63,7 @@ function render() {
   show(at("clusters"), pictures(verdicts, all));
   show(at("headline"), headline(all, status, verdicts));
   const server = serverOf(status);
-  show(at("notes"), notes(all, server), otherPages(verdicts));
+  show(at("notes"), notes(all, server), standingFences(status, all, server), otherPages(verdicts));
   show(at("to-do"), toDo(all.filter((one) => !isInFinding(verdicts, "partition-failed", one)), obstacles, remedies, server));
 
   const hasNoCopy = standsBy(status, all);
@@ -81,8 +82,9 @@ function render() {
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
   const selected = all.find((one) => one.id === choices.partition);
   show(at("selected"), selected ? details(selected, status, remedies, now) : null);
-  const isFolded = isPhone() && !choices.state && !choices.topic;
-  show(at("partitions"), (isFolded ? foldedTable : table)(shown, listed, server));
+  const topics = topicRows(applications, all).filter((row) => isWanted(row.mirror, row.name));
+  show(at("partitions"), choices.state && !hasNoCopy ? table(shown, listed, server) : topicTable(topics, choices.open, listed, server));
+  show(at("groups"), groupTable(applications, isWanted, listed));
   show(at("transactions"), transactions(wanted, now, server));
   show(at("held"), heldTopics(status, isWanted));
   show(at("processes-title"), `Processes${atSite}`);
@@ -137,6 +139,16 @@ async function pollVerdicts() {
   render();
 }
 
+/** This reads all groups of both clusters, so it is asked least often. */
+async function pollApplications() {
+  const begun = performance.now();
+  if (begun < applicationsDue) return;
+  applicationsDue = Infinity;
+  applications = (await ask("api/v1/applications").catch(() => null)) ?? [];
+  applicationsDue = begun + Math.min(30000, Math.max(5000, 20 * (performance.now() - begun)));
+  render();
+}
+
 async function poll() {
   clearTimeout(timer);
   const begun = performance.now();
@@ -145,6 +157,7 @@ async function poll() {
     if (answer) {
       const arrived = Date.now();
       pollVerdicts();
+      pollApplications();
       if (begun - historyAt > 15000) {
         const found = await ask("api/v1/history");
         histories = new Map(found.mirrors.map((one) => [one.name, { ...one, time: Date.now() }]));
@@ -179,10 +192,14 @@ at("login").addEventListener("submit", (event) => {
 });
 
 document.addEventListener("click", (event) => {
-  const { state, partition, hours, more } = event.target.closest("[data-state],[data-partition],[data-hours],[data-more]")?.dataset ?? {};
+  const { state, open, partition, hours, more } = event.target.closest("[data-state],[data-open],[data-partition],[data-hours],[data-more]")?.dataset ?? {};
   if (state) choose({ state: choices.state === state ? "" : state });
   if (hours) choose({ hours: Number(hours) });
   if (more !== undefined) (listed += 100, render());
+  if (open) {
+    event.preventDefault();
+    choose({ open: choices.open === open ? "" : open });
+  }
   if (partition) {
     event.preventDefault();
     choose({ partition });

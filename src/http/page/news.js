@@ -1,7 +1,7 @@
 // The headline and the sentences below it, from the verdicts on readiness. Must not touch the document.
 
 /* exported lastCommandsInWords, lossInWords, otherSiteInWords, worstNews */
-/* global countsInWords, countsOf, duration, flowOf, hasFinding, hasOldCommits, isInterrupted, lacksCommitAge, leads, listInWords, nameOf, plural */
+/* global areFinished, count, countsInWords, countsOf, duration, flowOf, hasFinding, hasOldCommits, isInterrupted, lacksCommitAge, leads, listInWords, nameOf, plural */
 
 /** @param {Verdict[]} verdicts @param {(cluster: Cluster) => boolean} fits */
 function clusterNames(verdicts, fits) {
@@ -16,6 +16,15 @@ const actInWords = (kind) => (kind === "move" ? "switch or failover" : kind);
 function activeInWords(name, verdicts) {
   const command = verdicts.find(({ last_command }) => last_command?.to === name)?.last_command;
   return `${name} is active${command ? ` after the ${actInWords(command.kind)}` : ""}`;
+}
+
+/** "2 topics are active on new, 5 on old" @param {string[]} active @param {Verdict[]} verdicts */
+function sharesInWords(active, verdicts) {
+  if (active.length > 2) return `${plural(active.length, "cluster")} are active`;
+
+  const clusters = verdicts.filter((one) => one.is_local).flatMap((one) => [one.source, one.destination]);
+  const [first, second] = active.map((name) => clusters.reduce((sum, one) => sum + (one.name === name ? one.active_topics : 0), 0));
+  return `${plural(first, "topic")} ${first === 1 ? "is" : "are"} active on ${active[0]}, ${count(second)} on ${active[1]}`;
 }
 
 /** A silent active cluster calls for a failover, and a silent standby does not. @param {Verdict[]} verdicts */
@@ -70,12 +79,14 @@ function standbyNews(verdicts, partitions, tasks) {
   const [verdict] = copying;
   const standby = verdict.destination.name;
   if (flowOf(verdict, partitions).tone !== "good") return `No copy to ${standby} is known to run.`;
+  if (verdict.destination.active_topics > 0) return "The next switch would work.";
   return lacksCommitAge(verdict) ? `Its records are copied to ${standby}.` : `The standby ${standby} is ready.`;
 }
 
 /** The headline: at most two short sentences. @param {Verdict[]} verdicts @param {Partition[]} partitions @param {number} tasks */
 function worstNews(verdicts, partitions, tasks) {
   if (!verdicts.length) return "The state of the clusters is not known yet.";
+  if (areFinished(verdicts) && !tasks) return "Mirroring is finished.";
   const conflict = verdicts.find((one) => hasFinding(one, "conflict"));
   if (conflict) return `Conflict: ${clusterNames([conflict], () => true).join(" and ")} have both taken over.`;
 
@@ -87,8 +98,7 @@ function worstNews(verdicts, partitions, tasks) {
   const active = clusterNames(verdicts, (one) => one.active_topics > 0);
   if (!active.length) return `No topic is copied yet. ${standbyNews(verdicts, partitions, tasks)}`.trim();
 
-  const several = active.length > 2 ? plural(active.length, "cluster") : active.join(" and ");
-  const roles = active.length > 1 ? `${several} are active` : activeInWords(active[0], verdicts);
+  const roles = active.length > 1 ? sharesInWords(active, verdicts) : activeInWords(active[0], verdicts);
   return `${roles}. ${standbyNews(verdicts, partitions, tasks)}`.trim();
 }
 

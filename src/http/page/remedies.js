@@ -55,7 +55,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     const isStopped = own.length > 0 && own.every((one) => one.state === "STOPPED");
     const verdict = verdicts.find((one) => one.mirror === mirror.name);
     // After a failover only a pair still needs the old source, as its standby.
-    const needsSource = !isStopped && !isSilentInPair(verdict, "source");
+    const needsSource = !isStopped && !verdict?.is_finished && !isSilentInPair(verdict, "source");
     const subject = names.site ? `truemirror at ${names.site}` : names.title;
     const isAlive = sharesOf(mirror, status.peers).some((share) => share.source_reachable);
     if (needsSource && !answers(mirror.source) && isAlive) {
@@ -102,7 +102,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     }
     const hasSwitchFinding = isInFinding(verdicts, "switch-runs", { mirror: mirror.name });
     if (mirror.switch && !hasSwitchFinding) add(`${subject}: ${mirror.switch}`, `wait for its end, and start no client at ${names.destination} before`);
-    if (mirror.write_fence) add(`${subject}: ${mirror.write_fence}`, `nothing, if no producer is to write to ${names.source}`);
+    if (mirror.write_fence && !hasMovedTopics(mirror, partitions)) add(`${subject}: ${mirror.write_fence}`, `nothing, if no producer is to write to ${names.source}`);
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
       if (last_error) add(`${subject}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
     }

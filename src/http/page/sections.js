@@ -4,7 +4,7 @@
 function headline(partitions, status, verdicts) {
   // The summary of a pair stands in for the picture and the findings until they arrive.
   const pairs = verdicts.length ? otherSiteInWords(verdicts) : status.mirrors.map(({ pair }) => pair?.summary);
-  const copying = standsBy(status, partitions) ? "" : mirrorsInWords(partitions);
+  const copying = standsBy(status, partitions) || areFinished(verdicts) ? "" : mirrorsInWords(partitions);
   return [copying, ...pairs, lossInWords(verdicts)].filter(Boolean).join(" ");
 }
 
@@ -19,6 +19,7 @@ function healthOf(status, partitions, verdicts, obstacles) {
   if (obstacles.length || isBehind || isUnwell) return "warn";
 
   const hasTopics = verdicts.some(({ source, destination }) => source.active_topics + destination.active_topics > 0);
+  if (areFinished(verdicts)) return "good";
   return !hasTopics || tones.includes("unsure") || copying.some(lacksCommitAge) ? "unsure" : "good";
 }
 
@@ -33,6 +34,12 @@ function notes(partitions, server) {
       : null,
   ];
 }
+
+/** The write fence of moved topics is meant to stay, so it is no task. */
+const standingFences = (status, partitions, server) =>
+  status.mirrors
+    .filter((mirror) => mirror.write_fence && hasMovedTopics(mirror, partitions))
+    .map((mirror) => element("details", {}, element("summary", {}, `A write fence is set on ${mirror.names.source}`), withCommands(mirror.write_fence, { server })));
 
 /** At most so many entries of a list that can have thousands. */
 const LISTED = 20;
@@ -190,17 +197,6 @@ const SEE_TO_DO = 'the reason and the remedy stand under "To do"';
 function headingOf(one) {
   if (one.state === "FAILED" || isSlowFill(one)) return SEE_TO_DO;
   return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
-}
-
-/** The table for a phone, where a row takes several lines: the healthy partitions are one line together. */
-function foldedTable(partitions, limit, server) {
-  const isHealthy = (one) => one.mirrors && !isLate(one) && !one.reason && isKnown(one.lag_records);
-  const healthy = partitions.filter(isHealthy);
-  const line = `${plural(healthy.length, "healthy partition")}, lag ${lagInWords(lagOf(healthy))}`;
-  return [
-    ...table(partitions.filter((one) => !isHealthy(one)), limit, server),
-    healthy.length ? element("button", { type: "button", class: "folded", "data-state": "MIRRORING" }, line) : null,
-  ];
 }
 
 /** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */

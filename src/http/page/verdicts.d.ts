@@ -1,6 +1,6 @@
 // The types of verdicts.js: /api/v1/readiness, and the functions of files without types.
 
-type Cluster = { name: string; bootstrap_servers?: string[]; answers: boolean | null; is_hindered?: boolean; active_topics: number };
+type Cluster = { name: string; bootstrap_servers?: string[]; answers: boolean | null; is_hindered?: boolean; active_topics: number; finished_topics?: number };
 type Process = { host: string; host_name: string | null; page: string | null };
 type Finding = { severity: string; code: string; topics: string[]; text: string; remedy: string };
 type Verdict = {
@@ -12,6 +12,7 @@ type Verdict = {
   lag: number | null;
   loss: { text: string; least_records: number } | null;
   commit_age_seconds: number | null;
+  has_offsets_left_behind?: boolean;
   copied: number | null;
   partitions: { by_state: Record<string, number>; under_repair: number } | null;
   processes: Process[] | null;

@@ -1,10 +1,17 @@
 // Reads the verdicts on readiness: the names of the clusters, the direction that copies, and its state. Must not touch the document.
 
-/* exported findingsOf, flowOf, hasOldCommits, isInFinding, lacksCommitAge, leads, namesOf, withRates */
+/* exported areFinished, findingsOf, flowOf, hasOldCommits, isInFinding, lacksCommitAge, leads, namesOf, withRates */
 /* global CODES, LAG_SECONDS, STATES, count, countStates, isKnown, isLate, isSlowFill, isUnderRepair, quoted */
 
 /** True if this mirror should copy now. A pair has no direction before its first topic. @param {Verdict} verdict */
-const leads = ({ source, destination, pair }) => source.active_topics > 0 || (destination.active_topics === 0 && !pair);
+const leads = ({ source, destination, pair }) =>
+  source.active_topics > 0 || (destination.active_topics === 0 && !pair && !source.finished_topics && !destination.finished_topics);
+
+/** True if `truemirror finish` has left nothing to copy. @param {Verdict[]} verdicts */
+function areFinished(verdicts) {
+  const clusters = verdicts.flatMap((one) => [one.source, one.destination]);
+  return clusters.some((one) => one.finished_topics) && clusters.every((one) => one.active_topics === 0);
+}
 
 /** @param {Verdict} verdict @param {string} code */
 const hasFinding = (verdict, code) => verdict.findings.some((finding) => finding.code === code);
@@ -94,9 +101,9 @@ function flowOf(verdict, partitions) {
 /** The page lists the failed jobs of its own site itself. @param {Verdict} verdict @param {Finding} finding */
 const hasOwnEntry = ({ pair, is_local: isLocal }, { code }) => (isLocal && code === "sync-failed") || (!pair && CODES.ownEntries.includes(code));
 
-/** True if a finding of a pair replaces an own entry. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
+/** True if a finding replaces an own entry. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
 function isInFinding(verdicts, code, { mirror, topic }) {
-  const findings = verdicts.find((one) => one.mirror === mirror && one.pair)?.findings ?? [];
+  const findings = verdicts.find((one) => one.mirror === mirror && (one.pair || !CODES.ownEntries.includes(code)))?.findings ?? [];
   return findings.some((one) => one.code === code && (!topic || one.topics.includes(topic)));
 }
 

@@ -109,6 +109,8 @@ const lagWithTime = (lag) =>
 /** True for a mirror of a pair that copies no partition, as at the active site. */
 const isIdle = (mirror, partitions) => Boolean(mirror.pair) && !partitions.some((one) => one.mirror === mirror.name);
 
+const hasMovedTopics = (mirror, partitions) => partitions.some((one) => one.mirror === mirror.name && one.state === "STOPPED");
+
 const standsBy = ({ mirrors }, partitions) => mirrors.length > 0 && mirrors.every((mirror) => isIdle(mirror, partitions));
 
 /** Whether it mirrors, in a sentence. */

@@ -7,7 +7,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{PairStatus, Status};
 use truemirror_http::{Access, ReportSource};
 
-use super::status_page::{healthy, served_with};
+use super::status_page::{Reports, healthy, served_with};
 use crate::support::browser::{PHONE, commands, document_with, shown, text};
 
 /// The responses of a process of a pair whose clients use eu.
@@ -16,6 +16,7 @@ struct Site {
     /// The verdict on the direction from eu to us.
     copying: Value,
     idle: Value,
+    applications: Value,
 }
 
 impl Site {
@@ -66,17 +67,21 @@ impl Site {
             status,
             copying,
             idle: verdict("us", "eu"),
+            applications: json!([]),
         }
     }
 
     async fn open(&self, browser_flags: &[&str]) -> String {
-        let report = json!({ "mirrors": [self.copying, self.idle] }).to_string();
-        let verdicts: ReportSource =
-            Arc::new(move || Box::pin(std::future::ready(report.clone().into_bytes())));
+        let source = |report: Value| -> ReportSource {
+            Arc::new(move || Box::pin(std::future::ready(report.to_string().into_bytes())))
+        };
+        let reports = Reports {
+            verdicts: Some(source(json!({ "mirrors": [self.copying, self.idle] }))),
+            applications: Some(source(self.applications.clone())),
+        };
 
         let status = self.status.clone();
-        let (_server, addr) =
-            served_with(status, Vec::new(), Access::default(), Some(verdicts)).await;
+        let (_server, addr) = served_with(status, Vec::new(), Access::default(), reports).await;
         document_with(&format!("http://{addr}/"), browser_flags).await
     }
 }
@@ -132,6 +137,37 @@ async fn an_age_that_only_the_standby_knows_is_not_green_and_names_its_host() {
         ],
     );
     assert!(!page.contains("<a href"), "{page}");
+}
+
+#[tokio::test]
+async fn each_topic_and_group_has_its_cluster_and_a_client_id_stays_text() {
+    let mut site = Site::healthy("us");
+    site.applications = json!([{
+        "mirror": "eu-to-us",
+        "topics": [
+            { "name": "orders-0", "active": "eu", "end_offsets": {} },
+            { "name": "invoices", "active": "us", "end_offsets": { "us": { "0": 9 } } },
+        ],
+        "groups": [{
+            "name": "billing",
+            "members": { "eu": [{ "client_id": "<b>x</b>", "host": "10.0.0.7" }] },
+            "topics": [{ "name": "invoices", "active": "us", "reads_on": "eu", "lag": 2, "behind": 7 }],
+        }],
+        "sets": [["invoices", "orders-0"]],
+        "errors": [],
+    }]);
+
+    let page = site.open(&[]).await;
+    assert_has(
+        &page,
+        &[
+            r#"orders-0</a></td><td class="name" data-label="Active cluster"><b>eu</b>"#,
+            r#"invoices</a></td><td class="name" data-label="Active cluster"><b>us</b>"#,
+            r#"data-label="Moves with">invoices<"#,
+            "7 behind",
+            "on eu: &lt;b&gt;x&lt;/b&gt; from 10.0.0.7",
+        ],
+    );
 }
 
 #[tokio::test]

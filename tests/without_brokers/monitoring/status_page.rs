@@ -31,19 +31,29 @@ async fn served(
     peers: Vec<PeerResponse>,
     access: Access,
 ) -> (JoinSet<()>, SocketAddr) {
-    served_with(status, peers, access, None).await
+    served_with(status, peers, access, Reports::default()).await
+}
+
+/// The responses that need both clusters.
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) verdicts: Option<ReportSource>,
+    pub(super) applications: Option<ReportSource>,
 }
 
 pub(super) async fn served_with(
     status: Status,
     peers: Vec<PeerResponse>,
     access: Access,
-    verdicts: Option<ReportSource>,
+    Reports {
+        verdicts,
+        applications,
+    }: Reports,
 ) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let sources = Sources {
-        applications: None,
+        applications,
         metrics: Metrics::new("1").unwrap(),
         refresh: Arc::new(|| ()),
         readiness: Arc::new(Readiness::default),
@@ -436,8 +446,16 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
         let report = json!({ "mirrors": [verdict] }).to_string().into_bytes();
         let verdicts: ReportSource = Arc::new(move || Box::pin(std::future::ready(report.clone())));
 
-        let (_server, addr) =
-            served_with(healthy(1), Vec::new(), Access::default(), Some(verdicts)).await;
+        let (_server, addr) = served_with(
+            healthy(1),
+            Vec::new(),
+            Access::default(),
+            Reports {
+                verdicts: Some(verdicts),
+                applications: None,
+            },
+        )
+        .await;
         document(&format!("http://{addr}/")).await
     };
     let is_green = |page: &str| page.contains(r#"<body data-health="good""#);
