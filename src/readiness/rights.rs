@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
 use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
+use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
@@ -305,6 +306,21 @@ impl MirrorView<'_> {
 
         let source = self.source.name();
         let destination = self.destination.name();
+        if self.is_revoked_after_move(refused) {
+            let text = format!(
+                "{} lost permissions on {destination} after the switch, so a switch back would be refused",
+                principals_in_words(refused)
+            );
+            let finish = self.command("finish", &Vec::from_iter(refused.topics.iter().cloned()));
+            let remedy = format!(
+                "if the applications stay on {source}, end the mirroring of their topics: {finish}\n\
+                 otherwise grant each permission again, first: {grant}"
+            );
+            return Some(
+                Finding::new(Task, Code::AccessRevoked, text, remedy).about(&refused.topics),
+            );
+        }
+
         let mut text = format!(
             "{} cannot work at {destination}, which lacks or denies {} of the rights at {source}",
             principals_in_words(refused),
@@ -319,6 +335,25 @@ impl MirrorView<'_> {
              [mirror.acls]\nor grant each right, first: {grant}\n{ON_PURPOSE}"
         );
         Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
+    }
+
+    /// True if this mirror is the failback of an unfinished migration, and would have copied the
+    /// missing ACLs unless an administrator had removed them.
+    fn is_revoked_after_move(&self, refused: &Gap) -> bool {
+        let Some((pairing, states)) = self.pairing.zip(self.pair_states) else {
+            return false;
+        };
+        let is_failback = !self.active_at_destination.is_empty()
+            && self
+                .plan
+                .is_some_and(|plan| plan.new_topics == Direction::Destination);
+        let is_switched = |topic| states.is_switched(&pairing.names.pair, topic);
+        let filter = &self.inspector.mirror.acls.filter;
+
+        is_failback
+            && !refused.topics.is_empty()
+            && refused.topics.iter().all(is_switched)
+            && refused.rights.iter().all(|right| filter.matches(right))
     }
 
     /// The command that creates this ACL at the destination.

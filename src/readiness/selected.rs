@@ -27,9 +27,11 @@ impl Report {
                 }
 
                 let is_own = verdict.mirror == mirror || finding.rules().concerns_both_mirrors;
-                if is_switch_running || !is_own {
-                    finding.severity = finding.severity.max(Severity::Task);
-                }
+                finding.severity = if is_switch_running || !is_own {
+                    finding.severity.max(Severity::Task)
+                } else {
+                    finding.severity_for_switch()
+                };
 
                 if finding.topics.is_empty()
                     || finding.topics.iter().any(|topic| is_selected(topic))
@@ -110,7 +112,7 @@ impl SwitchVerdict {
     /// Applies `--ignore-rights`: missing rights become warnings.
     pub fn ignore_rights(&mut self) {
         for finding in &mut self.findings {
-            if finding.is(Code::RightsMissing) {
+            if finding.is(Code::RightsMissing) || finding.is(Code::AccessRevoked) {
                 finding.severity = finding.severity.max(Severity::Task);
             }
         }

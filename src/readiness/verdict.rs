@@ -102,6 +102,16 @@ impl Finding {
         self.severity == Severity::Obstacle
     }
 
+    /// The effect on a switch by the mirror that has this finding. A revocation is only a task for
+    /// the pair as a whole, because a migration does not plan to go back.
+    pub fn severity_for_switch(&self) -> Severity {
+        if self.is(Code::AccessRevoked) {
+            Severity::Obstacle
+        } else {
+            self.severity
+        }
+    }
+
     pub fn rules(&self) -> Rules {
         Code::from_name(&self.code).map_or(Rules::BY_SEVERITY, Code::rules)
     }

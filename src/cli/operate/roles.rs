@@ -133,7 +133,7 @@ fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
 }
 
 fn switch(verdict: &Verdict) -> String {
-    let severities = verdict.findings.iter().map(|finding| finding.severity);
+    let severities = verdict.findings.iter().map(Finding::severity_for_switch);
     match severities.min() {
         Some(Severity::Obstacle) => REFUSED.to_owned(),
         Some(Severity::Wait) => "would have to wait".to_owned(),

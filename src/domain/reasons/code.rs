@@ -106,6 +106,7 @@ codes! {
     SettingsDiffer = "settings-differ",
     NotConfigured = "not-configured",
     AclsKept = "acls-kept",
+    AccessRevoked = "access-revoked",
     FinishRuns = "finish-runs",
     NotWritable = "not-writable",
     OlderVersion = "older-version",

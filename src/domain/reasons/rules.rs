@@ -336,6 +336,11 @@ impl Code {
                 offsets_differ: true,
                 ..usual
             },
+            Self::AccessRevoked => Rules {
+                in_finish: InFinish::Omitted,
+                in_failover: InFailover::Warns,
+                ..usual
+            },
             Self::AclsKept => Rules {
                 in_check: InCheck::NoRow,
                 is_logged: true,
