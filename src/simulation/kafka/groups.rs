@@ -338,9 +338,12 @@ impl State {
                         member.metadata.clone()
                     }
                 });
+                let consumer = DescribedGroupMember::default()
+                    .with_client_id("consumer-1".into())
+                    .with_client_host("/10.0.0.7".into());
                 metadata
-                    .chain(group.has_consumers.then(Bytes::new))
                     .map(|metadata| DescribedGroupMember::default().with_member_metadata(metadata))
+                    .chain(group.has_consumers.then_some(consumer))
             });
 
             DescribedGroup::default()

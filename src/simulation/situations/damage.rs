@@ -140,7 +140,7 @@ fn set_config(cluster: &mut State, key: &str, value: i64) {
     configs.insert(key.to_owned(), value.to_string());
 }
 
-fn read_acl(permission: Permission) -> AclRule {
+pub(super) fn read_acl(permission: Permission) -> AclRule {
     AclRule {
         resource_type: ResourceType::Topic,
         resource_name: "orders".into(),

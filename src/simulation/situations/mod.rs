@@ -10,6 +10,7 @@ mod commands;
 mod damage;
 mod deleted_copies;
 mod kept_records;
+mod migration;
 mod stage;
 mod table;
 mod true_verdicts;
@@ -56,6 +57,9 @@ situations! {
     loop_of_two_mirrors,
     topic_prefix,
     hidden_topic,
+    migration_by_one_mirror,
+    migration_by_a_pair,
+    late_records,
 }
 
 fn play(arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {

@@ -89,6 +89,13 @@ impl Stage {
         std::fs::write(self.path_of(host), text).unwrap();
     }
 
+    pub(super) fn append_to_configuration(&self, host: Host, line: &str) {
+        self.configure(
+            host,
+            &(std::fs::read_to_string(self.path_of(host)).unwrap() + line),
+        );
+    }
+
     /// Kills the earlier process of this host, if there is one.
     pub(super) async fn start(&mut self, host: Host) {
         self.start_together(&[host]).await;

@@ -1,0 +1,368 @@
+//! A migration from `east` to `west` in which `orders` moves first. The group `billing` also reads
+//! `invoices`, so it stays until the second switch.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use truemirror_domain::access::acls::{AclRule, Operation, Permission, ResourceType};
+use truemirror_domain::types::TopicPartition;
+
+use super::damage::{read_acl, set_offset};
+use super::play;
+use super::stage::{Host, Stage, produce};
+use super::table::{
+    EAST, INTO_WEST, WEST, configure_pair, lose_east_and_fail_over, start_mirror, start_pair,
+};
+use crate::kafka::{APPLICATIONS, Configs, Kafka};
+
+const FIRST_WAVE: &str = "switch --to west --topics orders --fence --yes";
+const SECOND_WAVE: &str = "switch --to west --topics invoices --fence --yes";
+const COPY_ACLS: &str = "acls.include = ['TOPIC;orders', 'GROUP;billing']";
+
+fn acls_of_team() -> [AclRule; 2] {
+    let topic = AclRule {
+        operation: Operation::All,
+        ..read_acl(Permission::Allow)
+    };
+    let group = AclRule {
+        resource_type: ResourceType::Group,
+        resource_name: "billing".into(),
+        ..topic.clone()
+    };
+    [topic, group]
+}
+
+/// Starts a pair at `WEST` and `EAST`, or a one-way mirror at `INTO_WEST`.
+async fn begin(stage: &mut Stage, host: Host) {
+    stage.east.change(|state| {
+        state.acls.extend(acls_of_team());
+        state
+            .group("billing")
+            .offsets
+            .entry(TopicPartition::new("invoices", 0))
+            .or_default()
+            .offset = 5;
+    });
+
+    if host == INTO_WEST {
+        start_mirror(stage, COPY_ACLS).await;
+    } else {
+        configure_pair(stage, COPY_ACLS);
+        stage.start_together(&[WEST, EAST]).await;
+    }
+}
+
+/// Plays the steps after the first switch, with a one-way mirror and with a pair.
+fn between_waves(steps: impl AsyncFn(&mut Stage, Host)) {
+    for host in [INTO_WEST, WEST] {
+        play(async |stage| {
+            begin(stage, host).await;
+            stage.operate(host, FIRST_WAVE).await;
+            steps(stage, host).await;
+        });
+    }
+}
+
+fn position(cluster: &Kafka) -> i64 {
+    cluster.state().group("billing").offsets[&TopicPartition::new("orders", 0)].offset
+}
+
+fn end_of(cluster: &Kafka, topic: &str) -> i64 {
+    cluster.state().partition(topic, 0).unwrap().log.end()
+}
+
+async fn expect(stage: &Stage, host: Host, command: &str, exit_code: u8, words: &str) {
+    let printed = stage.run(host, command).await;
+    let text = printed.stdout + &printed.stderr;
+    assert!(
+        printed.exit_code == exit_code && text.contains(words),
+        "{command} exits with {}:\n{text}",
+        printed.exit_code
+    );
+}
+
+/// The steps whose output is stored.
+pub(super) async fn record_waves(stage: &mut Stage, host: Host) {
+    begin(stage, host).await;
+    stage
+        .record(host, "switch --to west --topics orders --dry-run")
+        .await;
+    stage.record(host, FIRST_WAVE).await;
+
+    stage.east.change(|state| {
+        set_offset(state, 70);
+        state.group("billing").has_consumers = true;
+        state.acls.retain(|rule| {
+            rule.resource_type != ResourceType::Group || &*rule.resource_name != "billing"
+        });
+    });
+    stage.settle().await;
+    stage.record(host, "status").await;
+    stage.record(host, "describe").await;
+    stage.record_with_json(host, "describe --groups").await;
+
+    stage.east.state().group("billing").has_consumers = false;
+    for command in [
+        SECOND_WAVE,
+        "finish --dry-run",
+        "finish --yes",
+        "check",
+        "plan",
+    ] {
+        stage.record(host, command).await;
+    }
+    stage.record_with_json(host, "status").await;
+}
+
+#[test]
+fn a_team_that_is_revoked_on_the_old_cluster_keeps_its_acls_on_the_new_one() {
+    between_waves(async |stage, host| {
+        stage
+            .east
+            .state()
+            .acls
+            .retain(|rule| !acls_of_team().contains(rule));
+        stage.settle().await;
+
+        if host == WEST {
+            expect(stage, host, "status", 4, "[access-revoked]").await;
+            expect(
+                stage,
+                EAST,
+                "switch --to east --yes",
+                1,
+                "lost permissions on east",
+            )
+            .await;
+            stage
+                .operate(EAST, "finish --mirror west-to-east --topics orders --yes")
+                .await;
+        }
+        expect(stage, host, "status", 0, "[acls-kept]").await;
+        stage.operate(host, SECOND_WAVE).await;
+        assert!(stage.west.state().acls.is_superset(&acls_of_team().into()));
+    });
+}
+
+#[test]
+fn a_revocation_on_the_new_cluster_stays_and_reaches_a_standby() {
+    between_waves(async |stage, host| {
+        stage
+            .west
+            .state()
+            .acls
+            .retain(|rule| !acls_of_team().contains(rule));
+        stage.settle().await;
+
+        let [topic, group] = acls_of_team();
+        assert!(stage.west.state().acls.is_disjoint(&acls_of_team().into()));
+        assert_eq!(stage.east.state().acls.contains(&topic), host == INTO_WEST);
+        assert!(stage.east.state().acls.contains(&group));
+    });
+}
+
+#[test]
+fn a_busy_group_takes_its_progress_in_the_copy_along() {
+    play(async |stage| {
+        begin(stage, WEST).await;
+        for offset in 41..=70 {
+            set_offset(&mut stage.east.state(), offset);
+            sleep(Duration::from_secs(1)).await;
+        }
+        stage.operate(WEST, FIRST_WAVE).await;
+        produce(&stage.west, "orders", 300);
+        stage.start(WEST).await;
+        set_offset(&mut stage.east.state(), 380);
+        stage.settle().await;
+        stage.settle().await;
+
+        expect(
+            stage,
+            EAST,
+            "status",
+            0,
+            "offset 380 of orders-0 on east, and 70 on west",
+        )
+        .await;
+        stage.operate(WEST, SECOND_WAVE).await;
+        assert_eq!([position(&stage.east), position(&stage.west)], [380, 380]);
+    });
+}
+
+#[test]
+fn a_repeated_switch_carries_the_offsets_of_its_own_topics() {
+    between_waves(async |stage, host| {
+        for offset in [60, 90] {
+            set_offset(&mut stage.east.state(), offset);
+            expect(stage, host, FIRST_WAVE, 0, "only copies the offsets").await;
+            assert_eq!(position(&stage.west), offset);
+        }
+    });
+}
+
+#[test]
+fn offsets_that_have_expired_on_the_new_cluster_are_carried_again() {
+    between_waves(async |stage, host| {
+        stage
+            .west
+            .state()
+            .group("billing")
+            .offsets
+            .remove(&TopicPartition::new("orders", 0));
+        stage.settle().await;
+
+        stage.operate(host, SECOND_WAVE).await;
+        assert_eq!(position(&stage.west), 40);
+    });
+}
+
+#[test]
+fn a_reset_on_the_new_cluster_is_kept_and_named() {
+    between_waves(async |stage, host| {
+        set_offset(&mut stage.east.state(), 90);
+        set_offset(&mut stage.west.state(), 10);
+
+        expect(
+            stage,
+            host,
+            SECOND_WAVE,
+            0,
+            "group billing for orders are higher on east",
+        )
+        .await;
+        assert_eq!(position(&stage.west), 10);
+    });
+}
+
+#[test]
+fn an_offset_in_late_records_is_carried_only_up_to_the_switch() {
+    between_waves(async |stage, host| {
+        produce(&stage.east, "orders", 3);
+        produce(&stage.west, "orders", 50);
+        set_offset(&mut stage.east.state(), 103);
+        stage.settle().await;
+
+        expect(stage, host, SECOND_WAVE, 0, "not known to be equal").await;
+        assert_eq!(position(&stage.west), 100);
+        expect(
+            stage,
+            host,
+            "finish --yes",
+            1,
+            "offsets 100 to 102 of orders-0",
+        )
+        .await;
+    });
+}
+
+#[test]
+fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
+    between_waves(async |stage, host| {
+        stage.operate(host, "finish --topics orders --yes").await;
+        produce(&stage.west, "orders", 5);
+        produce(&stage.east, "invoices", 5);
+        stage.start(host).await;
+
+        expect(stage, host, "status", 0, "Nothing to do").await;
+        assert_eq!(
+            [
+                end_of(&stage.east, "orders"),
+                end_of(&stage.west, "invoices")
+            ],
+            [100, 45]
+        );
+        for verb in ["start", "switch", "failover"] {
+            let command = format!("{verb} --mirror east-to-west --topics orders --yes");
+            expect(stage, host, &command, 1, "finish has ended").await;
+        }
+
+        stage.operate(host, "switch --to west --yes").await;
+        if host == WEST {
+            stage.operate(EAST, "failover --to east --yes").await;
+        }
+        assert_is_left_on_west(stage, 105);
+    });
+}
+
+fn assert_is_left_on_west(stage: &Stage, end: i64) {
+    assert_eq!(end_of(&stage.west, "orders"), end);
+    assert!(!stage.west.state().denies_write("orders", APPLICATIONS));
+    assert!(stage.east.state().denies_write("orders", APPLICATIONS));
+    for cluster in [&stage.east, &stage.west] {
+        assert_eq!(cluster.state().topics["orders"].configs, Configs::new());
+    }
+}
+
+#[test]
+fn finish_keeps_a_topic_that_has_not_moved_on_the_old_cluster() {
+    between_waves(async |stage, host| {
+        expect(
+            stage,
+            host,
+            "finish --yes",
+            0,
+            "east stays active for 1 topic: invoices",
+        )
+        .await;
+        produce(&stage.east, "invoices", 5);
+        stage.start(host).await;
+
+        assert_eq!(end_of(&stage.west, "invoices"), 40);
+        assert!(!stage.east.state().denies_write("invoices", APPLICATIONS));
+        assert_is_left_on_west(stage, 100);
+    });
+}
+
+#[test]
+fn a_process_that_dies_during_a_finish_changes_nothing_on_the_active_cluster() {
+    for (called, killed) in [(WEST, WEST), (WEST, EAST), (EAST, WEST), (EAST, EAST)] {
+        for milliseconds in [300, 1_300, 3_300] {
+            play(async |stage| {
+                begin(stage, WEST).await;
+                stage.operate(WEST, "switch --to west --fence --yes").await;
+                let finishing = stage.run(called, "finish --yes");
+                timeout(Duration::from_millis(milliseconds), finishing)
+                    .await
+                    .ok();
+                stage.kill(killed).await;
+
+                produce(&stage.west, "orders", 5);
+                stage.start_together(&[WEST, EAST]).await;
+                for site in [EAST, WEST] {
+                    expect(stage, site, "status", 0, "Finished  2 topics on west").await;
+                }
+                assert_is_left_on_west(stage, 105);
+            });
+        }
+    }
+}
+
+#[test]
+fn finish_waits_for_the_other_site_and_for_rescued_records() {
+    play(async |stage| {
+        start_pair(stage).await;
+        lose_east_and_fail_over(stage).await;
+        expect(stage, WEST, "finish --yes", 1, "east does not answer").await;
+
+        stage.east.start();
+        stage.settle().await;
+        expect(stage, WEST, "finish --yes", 1, "does not run at east").await;
+
+        stage.start(EAST).await;
+        expect(stage, WEST, "finish --yes", 1, "wait for their replay").await;
+    });
+}
+
+#[test]
+fn a_topic_that_the_standby_excludes_leaves_status_green() {
+    play(async |stage| {
+        configure_pair(stage, "");
+        stage.append_to_configuration(EAST, "mirror.topics.exclude = ['orders']");
+        stage.start_together(&[WEST, EAST]).await;
+        stage.operate(WEST, FIRST_WAVE).await;
+
+        for site in [EAST, WEST] {
+            expect(stage, site, "status", 0, "[not-mirrored]").await;
+        }
+    });
+}
