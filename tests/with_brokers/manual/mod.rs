@@ -1,9 +1,11 @@
 //! Follows the pages of the manual on real clusters, and compares the output that they show with
 //! the real output. With `UPDATE_GENERATED=1` the tests write the real output into the pages.
 
+mod migration;
 mod one_way;
 mod output;
 pub(crate) mod page;
 mod pair;
 mod secured_pair;
+mod team;
 mod terminal;

@@ -1,7 +1,5 @@
 //! The guide and the runbook of a pair. Each page begins in the state that the last one has left.
 
-use regex::Regex;
-
 use super::page::Page;
 use super::secured_pair::{CANARY, ORDERS, SecuredPair};
 use super::terminal::{HAS_TASKS, NOT_READY, READY};
@@ -121,9 +119,7 @@ async fn repair_and_switch_back(pair: &mut SecuredPair) {
     let replayed = terminal.confirm(&page.step("replay")).await;
 
     let deletion = replayed.lines().find(|line| line.contains("--delete"));
-    let placeholder = Regex::new(r"\S+\.properties").unwrap();
-    let deletion = placeholder.replace(deletion.unwrap(), "eu-admin.properties");
-    terminal.enter(&deletion).await;
+    terminal.enter(deletion.unwrap()).await;
     terminal.wait_for("truemirror status").await;
     terminal.confirm(&page.step("switch")).await;
     page.finish();

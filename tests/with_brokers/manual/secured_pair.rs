@@ -31,17 +31,11 @@ pub(super) struct SecuredPair {
 impl SecuredPair {
     /// eu has both topics, which the user `app` may write.
     pub(super) async fn start() -> Self {
-        let (eu, us) = tokio::join!(Site::start("eu"), Site::start("us"));
+        let (eu, us) = tokio::join!(Site::start("eu", &[]), Site::start("us", &[]));
 
         let mut terminal = Terminal::new(&eu.kafka);
-        for site in [&eu, &us] {
-            let example = format!("kafka-{}:9093", site.name);
-            terminal.alias(&example, &site.kafka.bootstrap());
-            let admin_file = format!("admin-{}.properties", site.kafka.bootstrap());
-            let example = format!("admin-kafka-{}-9093.properties", site.name);
-            terminal.alias(&example, &admin_file.replace(':', "-"));
-            site.create_users(&terminal).await;
-        }
+        eu.add_to(&mut terminal).await;
+        us.add_to(&mut terminal).await;
 
         for topic in [ORDERS, CANARY] {
             eu.kafka.create_topic(topic, 1, 1, &[]).await;
@@ -69,12 +63,23 @@ impl SecuredPair {
 }
 
 impl Site {
-    async fn start(name: &'static str) -> Self {
+    /// `plain_users` are for librdkafka, which is built without SCRAM.
+    pub(super) async fn start(name: &'static str, plain_users: &[&str]) -> Self {
+        let logins = Vec::from_iter(
+            plain_users
+                .iter()
+                .map(|user| format!("user_{user}=\"{PASSWORD}\"")),
+        );
+        let plain = format!(
+            "org.apache.kafka.common.security.plain.PlainLoginModule required {};",
+            logins.join(" ")
+        );
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let options = with_sasl(ClusterOptions {
             client_protocol: "SASL_PLAINTEXT".into(),
             ..ClusterOptions::new(&format!("manual-{name}")).proxied()
         })
+        .with("listener.name.client.plain.sasl.jaas.config", &plain)
         .with("authorizer.class.name", authorizer)
         .with("super.users", "User:ANONYMOUS;User:admin");
 
@@ -83,6 +88,19 @@ impl Site {
             process: None,
             kafka: KafkaCluster::start(options).await,
         }
+    }
+
+    /// Gives the terminal the address and the logins of this cluster.
+    pub(super) async fn add_to(&self, terminal: &mut Terminal) {
+        let (name, address) = (self.name, self.kafka.bootstrap());
+        self.create_users(terminal).await;
+        terminal.alias(&format!("kafka-{name}:9093"), &address);
+
+        // Printed commands name this file.
+        let admin_file = format!("admin-{}.properties", address.replace(':', "-"));
+        terminal.alias(&format!("admin-kafka-{name}-9093.properties"), &admin_file);
+        let original = terminal.path(&format!("{name}-admin.properties"));
+        std::fs::copy(original, terminal.path(&admin_file)).unwrap();
     }
 
     async fn create_users(&self, terminal: &Terminal) {

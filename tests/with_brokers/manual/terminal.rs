@@ -23,7 +23,11 @@ pub(super) const HAS_TASKS: i32 = 4;
 
 const QUESTION: &str = "Type yes";
 
-const KAFKA_TOOLS: [(&str, &str); 4] = [
+const KAFKA_TOOLS: [(&str, &str); 5] = [
+    (
+        "kafka-consumer-groups.sh",
+        "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    ),
     ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
     ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
     ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),

@@ -1,0 +1,384 @@
+//! The guide of a migration: three teams move in three waves, while the other teams keep working.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest};
+
+use super::page::{Page, Step};
+use super::secured_pair::Site;
+use super::team::{Application, Team};
+use super::terminal::{CONFIG, HAS_TASKS, READY, Terminal};
+use crate::security::acls::{DENY, all, create, delete, wait_rules};
+use crate::support::kafka::ConfigOf;
+use crate::support::poll_until;
+use crate::support::process::free_port;
+use crate::support::settings::Settings;
+use crate::support::steps::end_of;
+
+const PAGE: &str = "docs/guide/migration.md";
+
+const SHOP: Team = Team {
+    name: "shop",
+    topics: &["orders"],
+    foreign_topics: &[],
+};
+const BILLING: Team = Team {
+    name: "billing",
+    topics: &["invoices", "payments"],
+    foreign_topics: &[],
+};
+const SEARCH: Team = Team {
+    name: "search",
+    topics: &["clicks"],
+    foreign_topics: &["orders"],
+};
+const TEAMS: [Team; 3] = [SHOP, BILLING, SEARCH];
+
+/// The producers rest at this count while the guide shows numbers.
+const FIRST_RECORDS: usize = 20;
+
+struct Migration {
+    applications: [Application; 3],
+    old: Site,
+    new: Site,
+    terminal: Terminal,
+}
+
+fn topics() -> impl Iterator<Item = &'static str> {
+    TEAMS.into_iter().flat_map(|team| team.topics).copied()
+}
+
+impl Migration {
+    /// All teams work on old.
+    async fn start() -> Self {
+        let users = TEAMS.map(|team| team.name);
+        let (old, new) = tokio::join!(Site::start("old", &users), Site::start("new", &users));
+        let mut terminal = Terminal::new(&old.kafka);
+        old.add_to(&mut terminal).await;
+        new.add_to(&mut terminal).await;
+
+        for topic in topics() {
+            old.kafka
+                .create_topic(topic, 1, 1, &[("retention.ms", "864000000")])
+                .await;
+        }
+        let mut applications = TEAMS.map(Application::new);
+        for application in &mut applications {
+            create(&old.kafka, &application.team.acls()).await;
+            application.produce_up_to(FIRST_RECORDS);
+            application.start(&old.kafka);
+        }
+
+        let migration = Self {
+            applications,
+            old,
+            new,
+            terminal,
+        };
+        migration.all_receive(FIRST_RECORDS).await;
+        migration
+    }
+
+    fn use_free_ports(&self, file: &str, prefix: &str) {
+        for table in ["listener", "http"] {
+            let address = format!("127.0.0.1:{}", free_port());
+            self.terminal.edit(file, |text| {
+                text.set(&format!("{prefix}{table}.bind"), address)
+            });
+        }
+    }
+
+    async fn set_up(&mut self, page: &mut Page) {
+        self.terminal.run(&page.step("init")).await;
+        self.use_free_ports(CONFIG, "");
+        self.terminal.run(&page.step("--grants")).await;
+
+        self.new
+            .start_truemirror(&self.terminal, &page.step("run").command);
+        self.terminal
+            .repeat(&page.step("status"), READY, "are equal")
+            .await;
+    }
+
+    fn produce_up_to(&self, count: usize) {
+        for application in &self.applications {
+            application.produce_up_to(count);
+        }
+    }
+
+    async fn all_receive(&self, count: usize) {
+        for application in &self.applications {
+            for topic in application.team.subscription() {
+                application.receives(topic, count).await;
+            }
+        }
+    }
+
+    /// Moves the team with this position in `TEAMS`, and waits until it works on new.
+    async fn move_team(&mut self, wave: usize, switch: impl AsyncFnOnce(&Terminal) -> String) {
+        let application = &mut self.applications[wave];
+        application.stop().await;
+        switch(&self.terminal).await;
+
+        application.produce_up_to(usize::MAX);
+        application.start(&self.new.kafka);
+        application
+            .receives(application.team.topics[0], application.sent() + 5)
+            .await;
+    }
+
+    async fn move_team_by(&mut self, wave: usize, step: &Step) {
+        self.move_team(wave, async |terminal| terminal.confirm(step).await)
+            .await;
+    }
+
+    async fn revoke(&self, team: Team) {
+        for rule in team.acls() {
+            delete(&self.old.kafka, Some(&rule)).await;
+        }
+    }
+
+    /// Follows the steps that `finish` has printed.
+    async fn remove_truemirror(&mut self, printed: &str) {
+        self.old.kill_truemirror();
+        self.new.kill_truemirror();
+        for site in [&self.old, &self.new] {
+            poll_until("the group of truemirror is empty", async || {
+                let listed = site
+                    .kafka
+                    .admin(4, &ListGroupsRequest::default())
+                    .await
+                    .groups;
+                let own = listed
+                    .iter()
+                    .find(|group| group.group_id.as_str() == "truemirror");
+                own.is_none_or(|group| group.group_state.as_str() == "Empty")
+                    .then_some(())
+                    .ok_or_else(|| format!("{own:?}"))
+            })
+            .await;
+        }
+
+        for command in printed.lines().filter(|line| line.starts_with("kafka-")) {
+            self.terminal.enter(command).await;
+        }
+    }
+
+    async fn assert_each_record_arrived_once(&mut self) {
+        let count = self
+            .applications
+            .iter()
+            .map(Application::sent)
+            .max()
+            .unwrap()
+            + 5;
+        self.produce_up_to(count);
+        self.all_receive(count).await;
+
+        for application in &mut self.applications {
+            application.stop().await;
+        }
+        for topic in topics() {
+            assert_eq!(end_of(&self.new.kafka, topic).await, count as i64);
+        }
+    }
+
+    async fn assert_only_applications_are_left(&self) {
+        let (old, new) = (&self.old.kafka, &self.new.kafka);
+        wait_rules(new, &TEAMS.map(Team::acls).concat()).await;
+        let on_old = all(old).await;
+        assert!(
+            on_old.iter().all(|(.., permission)| *permission == DENY),
+            "{on_old:?}"
+        );
+        let fenced = on_old.iter().map(|(_, topic, ..)| topic.as_str());
+        assert_eq!(BTreeSet::from_iter(fenced), topics().collect());
+
+        for cluster in [old, new] {
+            let listed = cluster
+                .admin(9, &MetadataRequest::default().with_topics(None))
+                .await
+                .topics;
+            let names = listed
+                .iter()
+                .filter(|topic| !topic.is_internal)
+                .map(|topic| topic.name.as_ref().unwrap().as_str());
+            assert_eq!(BTreeSet::from_iter(names), topics().collect());
+
+            let groups = cluster.admin(4, &ListGroupsRequest::default()).await.groups;
+            let names = groups.iter().map(|group| group.group_id.as_str());
+            assert_eq!(
+                BTreeSet::from_iter(names),
+                TEAMS.map(|team| team.name).into()
+            );
+        }
+
+        new.create_topic("untouched", 1, 1, &[("retention.ms", "864000000")])
+            .await;
+        let expected = new
+            .describe_config(&ConfigOf::Topic("untouched".into()))
+            .await;
+        for topic in topics() {
+            assert_eq!(
+                new.describe_config(&ConfigOf::Topic(topic.into())).await,
+                expected
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_teams_move_in_three_waves_and_truemirror_leaves_no_trace() {
+    let mut migration = Box::pin(Migration::start()).await;
+    let mut page = Page::read(PAGE);
+    migration.set_up(&mut page).await;
+
+    let terminal = &migration.terminal;
+    terminal.run(&page.step("describe --groups")).await;
+    terminal.run(&page.step("--dry-run")).await;
+    migration
+        .move_team_by(0, &page.step("--topics orders"))
+        .await;
+
+    let terminal = &migration.terminal;
+    terminal.run(&page.step("verify")).await;
+    terminal.run(&page.step("--remove")).await;
+    terminal
+        .repeat(&page.step("status"), HAS_TASKS, "acls-kept")
+        .await;
+
+    migration.produce_up_to(usize::MAX);
+    migration.applications[1]
+        .receives("invoices", 2 * FIRST_RECORDS)
+        .await;
+    for wave in [1, 2] {
+        migration.move_team_by(wave, &page.step("switch")).await;
+        migration.revoke(TEAMS[wave]).await;
+    }
+
+    let printed = migration.terminal.confirm(&page.step("finish")).await;
+    page.finish();
+    migration.remove_truemirror(&printed).await;
+    migration.assert_each_record_arrived_once().await;
+    migration.assert_only_applications_are_left().await;
+}
+
+mod long {
+    use regex::Regex;
+
+    use super::*;
+    use crate::support::checker::read_all;
+    use crate::support::producer::TestRecord;
+    use crate::support::steps::produce;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn three_teams_move_with_a_pair() {
+        let mut migration = Box::pin(Migration::start()).await;
+        let mut page = Page::read(PAGE);
+        migration.produce_up_to(usize::MAX);
+
+        migration
+            .terminal
+            .enter(&(page.step("init").command + " --pair old,new"))
+            .await;
+        migration.use_free_ports(CONFIG, "site.old.");
+        migration.use_free_ports(CONFIG, "site.new.");
+        let Migration {
+            old, new, terminal, ..
+        } = &mut migration;
+        terminal.run(&page.step("--grants")).await;
+        new.start_truemirror(terminal, "truemirror run --site new");
+        old.start_truemirror(terminal, "truemirror run --site old");
+        terminal.wait_for("truemirror status").await;
+
+        for (wave, team) in TEAMS.into_iter().enumerate() {
+            let topics = team.topics.join(",");
+            let switch = format!("truemirror switch --to new --topics {topics} --fence --yes");
+            migration
+                .move_team(wave, async |terminal| terminal.enter(&switch).await)
+                .await;
+
+            let terminal = &migration.terminal;
+            terminal.wait_for("truemirror status").await;
+            terminal
+                .enter(&format!("truemirror verify --site new --topics {topics}"))
+                .await;
+
+            // The group search reads the copy of orders until the last wave.
+            if team.name == BILLING.name {
+                terminal
+                    .enter(&format!("truemirror finish --topics {topics} --yes"))
+                    .await;
+                migration.revoke(team).await;
+            }
+        }
+
+        let printed = migration.terminal.enter("truemirror finish --yes").await;
+        migration.revoke(SHOP).await;
+        migration.revoke(SEARCH).await;
+        migration.remove_truemirror(&printed).await;
+        migration.assert_each_record_arrived_once().await;
+        migration.assert_only_applications_are_left().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_printed_steps_bring_late_records_to_the_new_cluster() {
+        let mut migration = Box::pin(Migration::start()).await;
+        migration.set_up(&mut Page::read(PAGE)).await;
+        for application in &mut migration.applications {
+            application.stop().await;
+        }
+        let Migration {
+            old, new, terminal, ..
+        } = &migration;
+        terminal
+            .enter("truemirror switch --to new --topics orders --fence --yes")
+            .await;
+
+        // The test is a super user, which no write fence stops.
+        produce(&new.kafka, "orders", 0, &[TestRecord::new("a", "on time")]).await;
+        produce(&old.kafka, "orders", 0, &[TestRecord::new("b", "late")]).await;
+        terminal
+            .wait_for("grep 'of orders-0' <(truemirror status)")
+            .await;
+        let task = terminal.enter("! truemirror status").await;
+        let step = Regex::new(r"\d\. [^:]*:\s+(truemirror .*)").unwrap();
+        let steps = Vec::from_iter(step.captures_iter(&task).map(|found| found[1].to_owned()));
+        let [reverse, grants, run, recover, replay, finish, delete] = steps.try_into().unwrap();
+
+        terminal.enter(&reverse).await;
+        terminal.edit("back.toml", |file| {
+            file.set_lines("mirror.topics", "include = ['orders']")
+        });
+        migration.use_free_ports("back.toml", "");
+        terminal.enter(&format!("{grants} | sh -e")).await;
+        let reverse_mirror = terminal.start(&run, "back.log");
+        terminal
+            .wait_for("grep -E 'FAILED|diverged' <(truemirror describe --config back.toml)")
+            .await;
+        terminal.enter(&recover).await;
+        terminal
+            .wait_for("grep 'rescue-topic' <(truemirror status)")
+            .await;
+        terminal.enter(&format!("{replay} --yes")).await;
+        terminal.enter(&format!("{finish} --yes")).await;
+        terminal.enter(&delete).await;
+        drop(reverse_mirror);
+
+        terminal.wait_for("truemirror status").await;
+        let records = read_all(&new.kafka.direct_bootstrap(), "orders", "read_committed").await;
+        assert_eq!(records.len(), FIRST_RECORDS + 2, "{records:#?}");
+
+        terminal
+            .enter("truemirror switch --to new --fence --yes")
+            .await;
+        for team in TEAMS {
+            migration.revoke(team).await;
+        }
+        // The watch for late records must first see that the new offsets on old are copies.
+        terminal.wait_for("truemirror finish --dry-run").await;
+        let printed = terminal.enter("truemirror finish --yes").await;
+        migration.remove_truemirror(&printed).await;
+        migration.assert_only_applications_are_left().await;
+    }
+}
