@@ -189,6 +189,8 @@ impl fmt::Debug for CoordinatorParts {
 enum CoordinationEnd {
     Stopped,
     TopicLost,
+    /// The topic is loaded again under its first id, so that a later replacement is noticed.
+    TopicGotId,
 }
 
 /// The coordinators of this process, before their start.
@@ -253,8 +255,10 @@ impl Coordinators {
                 );
             }
 
-            if self.coordinate(id, &ids, &stop).await == CoordinationEnd::Stopped {
-                return;
+            match self.coordinate(id, &ids, &stop).await {
+                CoordinationEnd::Stopped => return,
+                CoordinationEnd::TopicGotId => continue,
+                CoordinationEnd::TopicLost => {}
             }
             if lost_id.replace(id) != Some(id) {
                 error!(
@@ -287,6 +291,8 @@ impl Coordinators {
 
         let topic_lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
         tokio::pin!(topic_lost);
+        let topic_got_id = topic::until_first_id(&self.parts.cluster, &self.parts.topic.name, id);
+        tokio::pin!(topic_got_id);
         let logging = self.log_loaded();
         tokio::pin!(logging);
 
@@ -304,6 +310,7 @@ impl Coordinators {
             tokio::select! {
                 () = stop.cancelled() => break CoordinationEnd::Stopped,
                 () = &mut topic_lost => break CoordinationEnd::TopicLost,
+                () = &mut topic_got_id => break CoordinationEnd::TopicGotId,
                 never = &mut logging => match never {},
                 Ok(()) = membership.changed() => {}
                 // If this process still has the state partition, the next pass of the loop starts
@@ -327,7 +334,7 @@ impl Coordinators {
                 self.shards.send_replace(Arc::default());
             }
             // Keep the handles: our state partitions count as loading.
-            CoordinationEnd::TopicLost => {
+            CoordinationEnd::TopicLost | CoordinationEnd::TopicGotId => {
                 self.loaded.send_replace(BTreeSet::new());
             }
         }

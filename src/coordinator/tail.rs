@@ -182,7 +182,10 @@ impl Tail {
         let leaders = self.cluster.leaders();
         let topic_id = leaders.topic_id(&self.topic);
         let mut by_leader: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
-        if self.topic_id.is_some_and(|expected| expected != topic_id) {
+        if self
+            .topic_id
+            .is_some_and(|expected| !expected.may_be(topic_id))
+        {
             return by_leader;
         }
 

@@ -54,8 +54,7 @@ impl TopicIds {
     /// without a leader prove nothing.
     fn is_lost_by(&self, metadata: &TopicMetadata) -> bool {
         let is_replaced = |current: TopicId| {
-            let have_ids = !current.is_zero() && !metadata.topic_id.is_zero();
-            have_ids && metadata.topic_id != current && !self.past.contains(&metadata.topic_id)
+            !current.may_be(metadata.topic_id) && !self.past.contains(&metadata.topic_id)
         };
         match metadata.error {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.current.is_some(),
@@ -86,6 +85,18 @@ pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicId
             return;
         }
     }
+}
+
+/// Returns when an upgrade of the cluster has given the topic its first id.
+pub(super) async fn until_first_id(cluster: &Cluster, name: &Arc<str>, known: TopicId) {
+    let mut leaders = cluster.watch();
+    let has_id = leaders.wait_for(|metadata| known.lacks(metadata.topic_id(name)));
+    if has_id.await.is_err() {
+        return std::future::pending().await;
+    }
+
+    // During a rolling upgrade, some brokers still show no id. The pause keeps the reloads apart.
+    sleep(CHECK_PAUSE).await;
 }
 
 /// Why the state topic cannot be used.

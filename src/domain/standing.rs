@@ -148,7 +148,9 @@ impl TopicClaims {
         // An unknown id can be that of the topic, whose records must not be deleted.
         let is_of_copy = |left: &&StoppedTopicValue| {
             let recorded_id = left.destination_topic_id;
-            recorded_id.is_zero() || self.copy.value().is_none_or(|id| *id == recorded_id)
+            self.copy
+                .value()
+                .is_none_or(|id| recorded_id.may_have_become(*id))
         };
         let left = self.deleted_mirrors.iter().find(is_of_copy)?;
         self.own.is_none().then(|| Arc::clone(&left.mirror))

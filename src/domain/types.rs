@@ -96,6 +96,25 @@ impl TopicId {
     pub fn is_zero(self) -> bool {
         self.0 == [0; 16]
     }
+
+    /// True if a topic that was recorded with this id can have the `listed` id now. An upgrade of
+    /// the cluster gives existing topics their first ids.
+    #[doc(hidden)]
+    pub fn may_have_become(self, listed: Self) -> bool {
+        self.is_zero() || self == listed
+    }
+
+    /// False only if the ids prove that these are two topics.
+    #[doc(hidden)]
+    pub fn may_be(self, other: Self) -> bool {
+        self.may_have_become(other) || other.is_zero()
+    }
+
+    /// True if `listed` is the first id of a topic that was recorded without one.
+    #[doc(hidden)]
+    pub fn lacks(self, listed: Self) -> bool {
+        self.is_zero() && !listed.is_zero()
+    }
 }
 
 impl fmt::Display for TopicId {

@@ -424,7 +424,17 @@ impl KafkaCluster {
         self.launch(id);
     }
 
-    /// The same with all nodes that do not run.
+    /// Restarts a node with one more setting.
+    pub async fn restart_with(&mut self, id: i32, key: &str, value: &str) {
+        self.stop(id).await;
+        self.options
+            .server_properties
+            .push((key.into(), value.into()));
+        self.start_again(id);
+        self.wait_ready().await;
+    }
+
+    /// Starts all nodes that do not run.
     pub fn start_all(&self) {
         for id in self.node_ids() {
             if self.pid(id).is_none() {
@@ -433,7 +443,7 @@ impl KafkaCluster {
         }
     }
 
-    /// The same, but its clients' listener has a new port (which a proxy hides).
+    /// Like [`Self::start_again`], but the clients' listener has a new port (which a proxy hides).
     pub fn start_again_on_new_port(&self, id: i32) {
         assert!(self.pid(id).is_none(), "node {id} runs already");
         let port = process::free_port();

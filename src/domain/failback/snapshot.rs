@@ -115,6 +115,16 @@ impl Site {
         listed.is_some() && listed != recorded
     }
 
+    /// True if the mirror into this cluster has copied the topic while its original had no id. Such a
+    /// turn leaves states of partitions, but no history.
+    pub(super) fn has_copied_without_id(&self) -> bool {
+        let lacks_id = self
+            .record
+            .as_ref()
+            .is_some_and(|record| record.source_topic_id.is_zero());
+        lacks_id && self.has_partitions && self.turn_in_history == 0
+    }
+
     /// True if the cluster is listed, and no longer has the topic with this id.
     pub(super) fn has_lost(&self, id: TopicId) -> bool {
         self.log != Log::Unknown && is_gone(id, self.log.id())

@@ -123,7 +123,8 @@ impl Draft<'_> {
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut seen: TopicValue) {
         let old = self.topic(mirror, topic);
         let held_record = old.filter(|old| {
-            old.destination_topic_id == seen.destination_topic_id
+            old.destination_topic_id
+                .may_have_become(seen.destination_topic_id)
                 && !old.restored_configs.is_empty()
         });
         if !seen.was_with_clients()
@@ -163,7 +164,7 @@ impl Draft<'_> {
         // the copy. The new topic has had no repair, and no operator has seen what a repair would
         // remove from it.
         let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
-        if !old_id.is_zero() && old_id != new.destination_topic_id {
+        if !old_id.may_have_become(new.destination_topic_id) {
             self.remove_note(NoteKind::Repaired.of(mirror, topic));
             self.remove_permit_unless_for(mirror, topic, new.destination_topic_id);
         }

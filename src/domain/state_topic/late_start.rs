@@ -48,9 +48,7 @@ impl LateStart {
     }
 
     fn has_ids(&self, original: TopicId, copy: TopicId) -> bool {
-        // A cluster that shows no topic id can have any.
-        let fits = |id: TopicId, noted: ShortId| id.is_zero() || ShortId::from(id) == noted;
-        fits(original, self.original) && fits(copy, self.copy)
+        self.original.may_be(original) && self.copy.may_be(copy)
     }
 }
 

@@ -6,6 +6,13 @@ use crate::types::TopicId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShortId(pub [u8; 8]);
 
+impl ShortId {
+    /// See [`TopicId::may_be`].
+    pub fn may_be(self, listed: TopicId) -> bool {
+        self == Self::default() || listed.is_zero() || self == listed.into()
+    }
+}
+
 impl From<TopicId> for ShortId {
     fn from(id: TopicId) -> Self {
         Self(id.0.last_chunk().copied().unwrap_or_default())

@@ -462,7 +462,7 @@ impl VisibleReader {
         };
 
         let topic_id = metadata.topic_id(&self.partition.topic);
-        if !topic_id.is_zero() && topic_id != self.topic_id {
+        if !self.topic_id.may_be(topic_id) {
             return Err(ReadError::Recreated {
                 partition: self.partition.clone(),
             });

@@ -87,7 +87,7 @@ pub(super) async fn hold_or_wait(
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);
-        record.is_some_and(|record| record.destination_topic_id.is_zero() && !topic_id.is_zero())
+        record.is_some_and(|record| record.destination_topic_id.lacks(topic_id))
             && context.prepared_for(topic) == DesiredState::Mirroring
     };
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);

@@ -114,7 +114,75 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
 /// For `tests/run full`: each test starts a cluster.
 mod long {
     use super::*;
-    use crate::support::steps::{arrives, restart};
+    use crate::failback::pairs::{RECREATE, start_pair, wait_standing_by};
+    use crate::support::operate::done;
+    use crate::support::steps::{arrives, end, restart, wait_in};
+
+    /// At the upgrade, the old cluster is active for one topic, is the standby of another, and has
+    /// not learned of the failover of a third.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_pair_goes_on_when_an_upgrade_gives_the_topics_their_first_ids() {
+        const PROTOCOL: &str = "inter.broker.protocol.version";
+        let (_, new) = shared_pair().await;
+        let options = ClusterOptions::version("first-ids", "2.8.2").with_zookeeper();
+        let mut old = KafkaCluster::start(options.with(PROTOCOL, "2.7")).await;
+        let [active, standby, failed] = &["active", "standby", "failed"].map(unique);
+        for topic in [active, standby, failed] {
+            old.create_topic(topic, 1, 1, &[]).await;
+            produce(&old, topic, 0, &records(1, 10)).await;
+        }
+
+        let (mut forth, mut back) = start_pair(&old, new, &[active, standby], RECREATE).await;
+        let (mut survivor, mut returning) = start_pair(&old, new, &[failed], RECREATE).await;
+        arrives(&old, new, &[active, standby, failed]).await;
+        wait_standing_by(&mut back).await;
+        wait_standing_by(&mut returning).await;
+        done(
+            &mut forth,
+            &["switch", "--mirror", "test", "--topics", standby, "--yes"],
+        )
+        .await;
+        wait_in(&mut back, standby, 0, "MIRRORING").await;
+        end(&mut returning).await;
+        done(&mut survivor, &["pause", "--mirror", "test", "--all"]).await;
+        wait_in(&mut survivor, failed, 0, "PAUSED").await;
+        produce(&old, failed, 0, &records(2, 3)).await;
+        done(
+            &mut survivor,
+            &["failover", "--mirror", "test", "--all", "--yes", "--wait"],
+        )
+        .await;
+
+        old.restart_with(1, PROTOCOL, "2.8").await;
+        returning.start_again();
+        wait_in(&mut returning, failed, 0, "MIRRORING").await;
+        returning
+            .wait_logged(&["are in the rescue topic", "records=3"])
+            .await;
+
+        produce(&old, active, 0, &records(3, 10)).await;
+        arrives(&old, new, &[active]).await;
+        done(
+            &mut forth,
+            &["switch", "--mirror", "test", "--all", "--yes"],
+        )
+        .await;
+        for topic in [active, standby, failed] {
+            produce(new, topic, 0, &records(4, 10)).await;
+        }
+        arrives(new, &old, &[active, standby, failed]).await;
+
+        done(
+            &mut back,
+            &["switch", "--mirror", "test-back", "--all", "--yes"],
+        )
+        .await;
+        for topic in [active, standby] {
+            produce(&old, topic, 0, &records(5, 10)).await;
+        }
+        arrives(&old, new, &[active, standby]).await;
+        assert!(back.log_lines_with(&["was deleted"]).is_empty());
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_cluster_without_topic_ids_is_mirrored_from_and_to() {

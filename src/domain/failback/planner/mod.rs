@@ -32,6 +32,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::direction::{Phase, Position, Positions};
+use super::snapshot::Site;
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
 use crate::migration::acls::ActiveTopics;
 use crate::side::{BySide, Side};
@@ -568,7 +569,11 @@ impl<'s> Topic<'s> {
         // A mutual pair has checked this before its claim.
         let is_topic_that_was_left = link == Link::Mutual
             || theirs.copied_from.is_zero()
-            || is_known(self.facts.destination.log, &[theirs.copied_from]);
+            || is_known(
+                self.facts.destination.log,
+                &[theirs.copied_from],
+                &self.facts.source,
+            );
 
         let was_failover = match theirs.own() {
             Some(command) => command.cause == PromotionCause::Failover,
@@ -739,7 +744,13 @@ impl<'s> Topic<'s> {
             Direction::Source if link != Link::Mutual => Act::Claim,
             _ if destination == Log::Absent => Act::Wait(WaitCause::Deleted),
             // A topic that somebody has created in place of the stopped topic never was a standby.
-            Direction::Source if is_known(destination, &[ours.copied_into, theirs.copied_from]) => {
+            Direction::Source
+                if is_known(
+                    destination,
+                    &[ours.copied_into, theirs.copied_from],
+                    &self.facts.source,
+                ) =>
+            {
                 Act::Claim
             }
             _ => Act::Wait(WaitCause::Undecided),
@@ -853,13 +864,18 @@ fn site_with_lost_records(
     };
     Side::BOTH.into_iter().find(|side| {
         let remaining = positions[side.other()];
-        is_known(sites[*side].log, &[remaining.copied_from])
-            && remaining.has_outlived(positions[*side], snapshot.state_topics[*side])
+        is_known(
+            sites[*side].log,
+            &[remaining.copied_from],
+            sites[side.other()],
+        ) && remaining.has_outlived(positions[*side], snapshot.state_topics[*side])
     })
 }
 
-/// True if the records know the listed topic. A cluster without topic ids has only the name.
-fn is_known(log: Log, known: &[TopicId]) -> bool {
+/// True if the records know the listed topic. Only the name identifies a topic that has no id, or
+/// that had none when the `other` site copied it.
+fn is_known(log: Log, known: &[TopicId], other: &Site) -> bool {
+    let had_no_id = other.has_copied_without_id() && known.iter().all(|id| id.is_zero());
     log.id()
-        .is_some_and(|id| id.is_zero() || known.contains(&id))
+        .is_some_and(|id| had_no_id || id.is_zero() || known.contains(&id))
 }

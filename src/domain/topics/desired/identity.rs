@@ -27,7 +27,7 @@ pub fn compare_topic_ids(known: TopicId, found: Option<TopicId>, missed: u32) ->
     match found {
         None if missed == 0 => TopicIdentity::Missed,
         None => TopicIdentity::Deleted,
-        Some(found) if found == known || found.is_zero() || known.is_zero() => TopicIdentity::Same,
+        Some(found) if known.may_be(found) => TopicIdentity::Same,
         Some(found) => TopicIdentity::Recreated { known, found },
     }
 }

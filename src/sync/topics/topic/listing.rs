@@ -185,6 +185,9 @@ impl Topic {
 
         match identity {
             TopicIdentity::Same => {
+                if let Some(id) = listed.filter(|id| self.entry.destination_topic_id.lacks(*id)) {
+                    self.entry.destination_topic_id = id;
+                }
                 self.last_copy = CopySighting::Same;
                 return ListedIdentity::Same;
             }
@@ -313,7 +316,7 @@ impl Topic {
                 // A created topic has the held configs at once, so its hold can have ended while no
                 // process coordinated the mirror.
                 let is_due = if self.is_held() {
-                    context.must_note_hold(&self.name)
+                    context.must_note_hold(&self.name) || self.must_record_ids(context)
                 } else {
                     self.hold_wanted
                 };
@@ -338,6 +341,19 @@ impl Topic {
             }
             (step, _) => self.queue(TopicWork::Prepare { partitions, step }, effects),
         }
+    }
+
+    /// True if an upgrade has given a held topic its first id. The next hold records it, which the
+    /// failback and a repair need.
+    fn must_record_ids(&self, context: &Context) -> bool {
+        let lacks_id = |record: TopicValue| {
+            record.is_held()
+                && (record.source_topic_id.lacks(self.entry.source_topic_id)
+                    || record
+                        .destination_topic_id
+                        .lacks(self.entry.destination_topic_id))
+        };
+        context.coordinates() && context.record(&self.name).is_some_and(lacks_id)
     }
 
     /// Takes the partitions that a stop has added if this process missed the wait. It may become
