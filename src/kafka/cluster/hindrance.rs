@@ -32,6 +32,9 @@ impl ClusterError {
 }
 
 impl Cluster {
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.inner.pool.throttled_until()
+    }
     /// Why a refresh that began at `asked_at` has not ended, if a broker lives.
     #[doc(hidden)]
     pub fn hindrance(&self, asked_at: Instant) -> Option<Hindrance> {

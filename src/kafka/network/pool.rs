@@ -339,6 +339,14 @@ impl Pool {
         })
     }
 
+    /// The end of the longest pause that a quota imposes on an open connection now.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.slots()
+            .values()
+            .filter_map(|slot| slot.usable()?.throttled_until())
+            .max()
+    }
+
     /// The open connections from which a broker reads nothing now, because of a quota.
     pub(crate) fn muted(&self) -> Vec<Key> {
         let pause_end = |slot: &Slot| slot.usable()?.throttled_until();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use truemirror_domain::append::Response;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::{
@@ -41,8 +41,9 @@ use crate::offsets::{broker_message, broker_timeout_ms};
 const TRANSACTION: i8 = 1;
 
 /// The coordinator aborts the transaction of a killed producer after this time. Until then
-/// read_committed consumers of its partitions wait.
-const TRANSACTION_TIMEOUT_MS: i32 = 30_000;
+/// read_committed consumers of its partitions wait. Without a further permission, only a refusal
+/// shows `transaction.max.timeout.ms`, so the producer takes the first value that is accepted.
+const TRANSACTION_TIMEOUTS_MS: [u16; 6] = [30_000, 20_000, 10_000, 5_000, 2_000, 1_000];
 
 /// The time limit of a request with all its retries.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -58,6 +59,8 @@ pub enum ProducerError {
     },
     #[error("another producer has taken the transactional id, or the transaction has timed out")]
     Fenced,
+    #[error("transaction.max.timeout.ms of the brokers is below 1000")]
+    TimeoutTooLow,
     #[error("{api} was refused: {code}")]
     Refused { api: &'static str, code: ErrorCode },
     #[error("{api} has failed for {PATIENCE:?}: {cause}")]
@@ -85,6 +88,7 @@ pub struct TransactionalProducer {
     transactional_id: Arc<str>,
     producer_id: ProducerId,
     epoch: ProducerEpoch,
+    transaction_timeout: Duration,
     next_sequences: BTreeMap<TopicPartition, Sequence>,
     /// The partitions of the open transaction.
     added: BTreeSet<TopicPartition>,
@@ -98,9 +102,27 @@ impl TransactionalProducer {
         cluster: &Cluster,
         transactional_id: Arc<str>,
     ) -> Result<Self, ProducerError> {
+        for timeout_ms in TRANSACTION_TIMEOUTS_MS {
+            match Self::take_with_timeout(cluster, Arc::clone(&transactional_id), timeout_ms).await
+            {
+                Err(ProducerError::Refused {
+                    code: ErrorCode::INVALID_TRANSACTION_TIMEOUT,
+                    ..
+                }) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(ProducerError::TimeoutTooLow)
+    }
+
+    async fn take_with_timeout(
+        cluster: &Cluster,
+        transactional_id: Arc<str>,
+        timeout_ms: u16,
+    ) -> Result<Self, ProducerError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(Arc::clone(&transactional_id)),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
+            transaction_timeout_ms: timeout_ms.into(),
             ..InitProducerIdRequest::default()
         };
         let response = call_coordinator(cluster, &transactional_id, &request, |response| {
@@ -113,6 +135,7 @@ impl TransactionalProducer {
             transactional_id,
             producer_id: response.producer_id,
             epoch: response.producer_epoch,
+            transaction_timeout: Duration::from_millis(timeout_ms.into()),
             next_sequences: BTreeMap::new(),
             added: BTreeSet::new(),
         })
@@ -120,6 +143,16 @@ impl TransactionalProducer {
 
     pub const fn producer_id(&self) -> ProducerId {
         self.producer_id
+    }
+
+    pub const fn transaction_timeout(&self) -> Duration {
+        self.transaction_timeout
+    }
+
+    /// True if a quota would hold up the next batch of the open transaction, maybe for longer than
+    /// its timeout.
+    pub fn is_stalled(&self) -> bool {
+        !self.added.is_empty() && self.cluster.throttled_until().is_some()
     }
 
     /// Appends the records as one batch, and returns the offset of the first. Begins a transaction
@@ -131,6 +164,12 @@ impl TransactionalProducer {
         records: &[Record],
         codec: Codec,
     ) -> Result<i64, ProducerError> {
+        if self.added.is_empty()
+            && let Some(until) = self.cluster.throttled_until()
+        {
+            // The pause of a quota passes between two transactions.
+            sleep_until(until).await;
+        }
         self.add(partition).await?;
 
         let sequence = self.next_sequences.get(partition).copied();
@@ -261,7 +300,10 @@ impl TransactionalProducer {
     ) -> Result<PartitionProduceResponse, Failure> {
         let leader = self.cluster.leader(partition);
         let (leader, _) = leader.ok_or(Failure::Code(ErrorCode::LEADER_NOT_AVAILABLE))?;
-        let connection = self.cluster.broker(leader, Lane::Produce(0)).await?;
+        // A quota pauses a connection. The second partition of a transaction has another one, so
+        // that its batch does not keep the transaction open.
+        let lane = Lane::Produce(u16::from(self.added.len() > 1));
+        let connection = self.cluster.broker(leader, lane).await?;
 
         let timeout = self.cluster.options().request_timeout;
         let request = ProduceRequest {

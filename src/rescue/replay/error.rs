@@ -124,7 +124,12 @@ const fn record_remedy(code: ErrorCode) -> &'static str {
 
 fn transaction_remedy(error: &ProducerError) -> String {
     match error {
-        ProducerError::Fenced => "; repeat the command, unless another replay runs".to_owned(),
+        ProducerError::Fenced => {
+            "; repeat the command, unless another replay runs. If it fails again, \
+            raise transaction.max.timeout.ms or the quotas of truemirror"
+                .to_owned()
+        }
+        ProducerError::TimeoutTooLow => "; raise it, and repeat the command".to_owned(),
         ProducerError::Refused { code, .. } | ProducerError::BatchRefused { code, .. } => {
             rights_hint(*code)
         }

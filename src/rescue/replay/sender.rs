@@ -21,9 +21,6 @@ use crate::batch::Batcher;
 const BATCHES_OF_TRANSACTION: usize = 16;
 const TRANSACTION_AGE: Duration = Duration::from_secs(2);
 
-/// The codecs for a single record that is too large. Its producer may have compressed it.
-const FALLBACK_CODECS: [Codec; 2] = [Codec::Gzip, Codec::Zstd];
-
 /// The producer of a replay, with the topics of its transactions.
 pub(super) struct Session<'r> {
     pub(super) producer: TransactionalProducer,
@@ -102,7 +99,8 @@ impl<'s, 'r> Sender<'s, 'r> {
     }
 
     pub(super) fn is_due(&self) -> bool {
-        let is_old = |begun_at: Instant| begun_at.elapsed() >= TRANSACTION_AGE;
+        let longest = TRANSACTION_AGE.min(self.session.producer.transaction_timeout() / 4);
+        let is_old = |begun_at: Instant| begun_at.elapsed() >= longest;
         self.open.batches >= BATCHES_OF_TRANSACTION || self.open.begun_at.is_some_and(is_old)
     }
 
@@ -143,14 +141,22 @@ impl<'s, 'r> Sender<'s, 'r> {
     /// a single record.
     async fn send(&mut self, mut unsent: &[Record]) -> Result<(), ReplayError> {
         let mut most_records = unsent.len();
+        let mut codec = Codec::None;
         while let Some((batch, rest)) = unsent.split_at_checked(most_records.min(unsent.len()))
             && let Some(first) = batch.first()
         {
-            match self.append(batch).await {
-                Ok(()) => unsent = rest,
+            if self.session.producer.is_stalled() {
+                self.commit(first.offset).await?;
+            }
+
+            match self.append(batch, codec).await {
+                Ok(()) => (unsent, codec) = (rest, Codec::None),
                 Err(ProducerError::BatchRefused { .. }) if batch.len() > 1 => {
                     most_records = batch.len() / 2;
                 }
+                // The producer of a record that is too large may have compressed it.
+                Err(error) if is_too_large(&error) && codec == Codec::None => codec = Codec::Gzip,
+                Err(error) if is_too_large(&error) && codec == Codec::Gzip => codec = Codec::Zstd,
                 Err(refusal @ ProducerError::BatchRefused { code, .. }) => {
                     // The records in front of this one stay, and the next call begins with it.
                     self.commit(first.offset).await?;
@@ -168,19 +174,10 @@ impl<'s, 'r> Sender<'s, 'r> {
         Ok(())
     }
 
-    async fn append(&mut self, batch: &[Record]) -> Result<(), ProducerError> {
+    async fn append(&mut self, batch: &[Record], codec: Codec) -> Result<(), ProducerError> {
         self.open.begun_at.get_or_insert_with(Instant::now);
         let partition = self.session.target.partition(self.index);
-        let producer = &mut self.session.producer;
-
-        let mut appended = producer.send(&partition, batch, Codec::None).await;
-        for codec in FALLBACK_CODECS {
-            if batch.len() == 1 && appended.as_ref().is_err_and(is_too_large) {
-                appended = producer.send(&partition, batch, codec).await;
-            }
-        }
-
-        let start = appended?;
+        let start = self.session.producer.send(&partition, batch, codec).await?;
         let end = start.saturating_add(i64::try_from(batch.len()).unwrap_or(i64::MAX));
         match self.open.offsets.last_mut() {
             Some(last) if last.end == start => last.end = end,
