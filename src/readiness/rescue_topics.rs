@@ -1,22 +1,28 @@
-//! The tasks for rescue topics whose records nobody has replayed. Must not read these records.
+//! The tasks for rescue topics whose records nobody has replayed. Must not send these records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::applications::application_of;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
-use truemirror_rescue::replay::{Journal, Reach, Site};
+use truemirror_inventory::ClusterInventory;
+use truemirror_rescue::replay::{Journal, Reach, Site, are_computed_again};
 
 use crate::Severity::Task;
 use crate::first_copy::sum_of_ends;
 use crate::view::MirrorView;
 use crate::words::{TOPICS_IN_COMMAND, in_command};
 use crate::{Finding, Inspector};
+
+/// The time for the samples of all rescue topics of a mirror.
+const SAMPLING_TIME: Duration = Duration::from_secs(1);
 
 struct RescueTopic {
     name: Arc<str>,
@@ -36,6 +42,13 @@ pub(crate) struct RescueTopics {
 /// True while a repair saves records in this rescue topic. A replay must wait for its end.
 fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
     record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
+}
+
+fn site_of(inventory: &ClusterInventory) -> Site {
+    Site {
+        name: inventory.name().into(),
+        cluster: inventory.cluster.clone(),
+    }
 }
 
 impl Inspector {
@@ -79,6 +92,7 @@ impl MirrorView<'_> {
         let (all_ends, journal) =
             tokio::join!(self.destination.high_watermarks(&names), self.replays());
 
+        let deadline = Instant::now() + SAMPLING_TIME.min(self.source.time_limit / 4);
         let mut to_replay = Vec::new();
         let mut findings = Vec::new();
         for (name, topic) in rescued_topics {
@@ -91,12 +105,8 @@ impl MirrorView<'_> {
                     topic: topic.into(),
                     records: count,
                 };
-                match application_of(topic) {
-                    Some(application) => {
-                        let cause = LeftOut::Internal(application);
-                        let advice = format!("do not send them again: {cause}");
-                        findings.push(self.rescue_task(&[rescue], &advice));
-                    }
+                match self.objection(&rescue, &journal, deadline).await {
+                    Some(advice) => findings.push(self.rescue_task(&[rescue], &advice)),
                     None => to_replay.push(rescue),
                 }
             }
@@ -106,6 +116,40 @@ impl MirrorView<'_> {
             findings.push(self.rescue_task(rescues, &self.replay_step(rescues)));
         }
         findings
+    }
+
+    /// The advice for a rescue topic whose replay would probably do harm.
+    async fn objection(
+        &self,
+        rescue: &RescueTopic,
+        journal: &Journal,
+        deadline: Instant,
+    ) -> Option<String> {
+        let RescueTopic { name, topic, .. } = rescue;
+        if let Some(application) = application_of(topic) {
+            return Some(format!(
+                "do not send them again: {}\n\
+                 if {topic} is an ordinary topic despite its name, send them: {}",
+                LeftOut::Internal(application),
+                self.replay_command(from_ref(topic))
+            ));
+        }
+
+        let place = |cluster: &ClusterInventory, topic: &str| {
+            site_of(cluster).listed(cluster.metadata()?, topic)
+        };
+        let (saved, active) = (place(self.destination, name)?, place(self.source, topic)?);
+        if Instant::now() >= deadline {
+            return None;
+        }
+        let sampling = timeout_at(deadline, are_computed_again(&saved, &active, journal));
+        sampling.await.ok()?.ok()?.then(|| {
+            format!(
+                "do not send them again: {topic} on {} has most of the first ones already, so an \
+                 application has probably computed them again. Compare the others",
+                self.source.name()
+            )
+        })
     }
 
     /// The rescue topics of the selected topics, whichever mirror has made them. One that cannot be
@@ -144,10 +188,7 @@ impl MirrorView<'_> {
         let mut journal = Journal::default();
         for facts in [self.source, self.destination] {
             if facts.topic_id(JOURNAL_TOPIC).is_some() {
-                let site = Site {
-                    name: facts.name().into(),
-                    cluster: facts.cluster.clone(),
-                };
+                let site = site_of(facts);
                 let reading = journal.read_at(&site, Reach::Decided);
                 timeout(facts.time_limit, reading).await.ok();
             }
@@ -169,13 +210,20 @@ impl MirrorView<'_> {
             .collect();
         topics.dedup();
 
-        let command = match self.pairing {
+        format!(
+            "send them to the active cluster: {}\n\
+             but leave out the output topics of applications, which compute their lost records again",
+            self.replay_command(&topics)
+        )
+    }
+
+    fn replay_command(&self, topics: &[Arc<str>]) -> String {
+        match self.pairing {
             Some(pairing) if pairing.names.is_one_file => {
-                format!("truemirror replay --topics {}", in_command(&topics))
+                format!("truemirror replay --topics {}", in_command(topics))
             }
-            Some(_) | None => self.command("replay", &topics),
-        };
-        format!("send them to the active cluster: {command}")
+            Some(_) | None => self.command("replay", topics),
+        }
     }
 
     fn rescue_task(&self, rescues: &[RescueTopic], advice: &str) -> Finding {

@@ -94,6 +94,19 @@ impl Row {
         if let Some(application) = application_of(topic) {
             warnings.push(format!("{topic}: {}.", LeftOut::Internal(application)));
         }
+        if outcome.is_computed_again {
+            warnings.push(format!(
+                "{topic} already had most of the first rescued records again. An application has \
+                 probably computed them again, so a replay duplicates them."
+            ));
+        }
+        if outcome.gets_first_markers {
+            warnings.push(format!(
+                "{topic} shows no transactions so far, and a replay writes transaction markers. \
+                 kafka-go, and kafka-python before 2.1, deliver each marker as a binary message: \
+                 docs/reference/clients.md"
+            ));
+        }
         if outcome.gets_new_timestamps {
             warnings.push(format!(
                 "{topic} has message.timestamp.type=LogAppendTime, so the broker replaces the \

@@ -3,4 +3,5 @@
 pub mod active;
 pub mod choice;
 pub mod doubts;
+pub mod expiry;
 pub mod keys;

@@ -43,6 +43,16 @@ pub enum ReplayError {
     Denied { operations: String },
     #[error("the topic has {found} partitions, and the records need {needed}; add partitions")]
     FewerPartitions { found: i32, needed: i32 },
+    #[error(
+        "the records keep their timestamps, and under retention.ms={retention_ms} some would \
+         expire on {cluster} before consumers read them, so nothing was sent. Raise the retention, \
+         repeat the replay, and lower it when all groups have read the records: {command}"
+    )]
+    WouldExpire {
+        cluster: Arc<str>,
+        retention_ms: u128,
+        command: String,
+    },
     #[error("cannot create the topic for the progress ({GRANTS})")]
     NoJournal(#[source] Box<AdminError>),
     #[error(

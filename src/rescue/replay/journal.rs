@@ -236,8 +236,20 @@ impl Journal {
     /// True if a replay has ended, and the rescue topic has got no record since.
     pub fn is_complete(&self, rescue_topic: &str, topic_id: TopicId, sum_of_ends: i64) -> bool {
         let complete = Step::Complete { sum_of_ends };
-        let mut entries = self.entries.iter().map(|stored| &stored.entry);
-        entries.any(|entry| entry.step == complete && entry.is_of(rescue_topic, topic_id))
+        self.steps_of(rescue_topic, topic_id)
+            .any(|step| *step == complete)
+    }
+
+    pub(super) fn has_sent_from(&self, rescue: &Place) -> bool {
+        self.steps_of(&rescue.topic, rescue.topic_id)
+            .any(|step| matches!(step, Step::Sent(_)))
+    }
+
+    fn steps_of(&self, rescue_topic: &str, topic_id: TopicId) -> impl Iterator<Item = &Step> {
+        let entries = self.entries.iter().map(|stored| &stored.entry);
+        entries
+            .filter(move |entry| entry.is_of(rescue_topic, topic_id))
+            .map(|entry| &entry.step)
     }
 
     /// The transactions into one partition of the topic of `rescue`, from all its rescue topics.

@@ -13,6 +13,7 @@ mod originals;
 mod partition;
 mod place;
 mod report;
+mod samples;
 mod sender;
 mod target;
 
@@ -27,17 +28,17 @@ use truemirror_domain::topics::rescue::TRANSACTIONAL_PREFIX;
 use truemirror_host::{boxed, wall_clock_ms};
 use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::transactional::TransactionalProducer;
-use truemirror_wire::records::Record;
 
 pub use self::error::ReplayError;
 pub use self::journal::{Journal, Reach};
 use self::journal::{Replayed, Step, Transaction};
 use self::lost::{LostAgain, check_order};
-use self::originals::Run;
+use self::originals::{Rescued, Run};
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
 pub use self::place::{Place, Route, Site};
 pub use self::report::{Outcome, Progress, RacedKey, RescuePosition};
+pub use self::samples::are_computed_again;
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
 
@@ -88,6 +89,8 @@ struct Survey {
     partitions: Vec<Surveyed>,
     /// Only a compacted topic needs them.
     keys: Option<RescuedKeys>,
+    /// The lowest timestamp of the records that no earlier call has dealt with.
+    oldest_ms: Option<i64>,
     sum_of_ends: i64,
 }
 
@@ -225,6 +228,13 @@ impl Replay {
             }
         }
 
+        let target = &self.route.target;
+        if let Some((retention, oldest_ms)) = configs.retention.zip(survey.oldest_ms) {
+            target::check_retention(target, retention, oldest_ms)?;
+        }
+        outcome.gets_first_markers = !samples::has_markers(target).await?;
+        outcome.is_computed_again = are_computed_again(&self.rescue, target, journal).await?;
+
         let Some(tombstones_kept) = configs.tombstones_kept else {
             return Ok(survey);
         };
@@ -264,16 +274,21 @@ impl Replay {
         }
 
         let mut partitions = Vec::new();
+        let mut oldest_ms: Option<i64> = None;
         for (index, bounds) in (0..).zip(&all_bounds) {
-            let visit = |original: &Record| {
+            let resume_at = journal.position(&self.rescue, index).max(bounds.start);
+            let visit = |Rescued { position, original }: &Rescued| {
                 progress.count_surveyed();
+                // A record without a timestamp expires by the time of its append.
+                if *position >= resume_at && original.timestamp >= 0 {
+                    oldest_ms = Some(original.timestamp.min(oldest_ms.unwrap_or(i64::MAX)));
+                }
                 if let (Some(keys), Some(key)) = (&mut keys, &original.key) {
                     keys.add(key);
                 }
             };
             let runs = Run::all(&self.rescue.log(index), bounds.start..bounds.end, visit).await?;
 
-            let resume_at = journal.position(&self.rescue, index).max(bounds.start);
             outcome.done_before += resume_at.saturating_sub(bounds.start);
             if !runs.is_empty() {
                 partitions.push(Surveyed {
@@ -289,6 +304,7 @@ impl Replay {
         Ok(Survey {
             partitions,
             keys,
+            oldest_ms,
             sum_of_ends: all_bounds.iter().map(|bounds| bounds.end).sum(),
         })
     }

@@ -74,12 +74,14 @@ impl Run {
     pub(super) async fn all(
         log: &Log,
         positions: Range<i64>,
-        mut visit: impl FnMut(&Record) + Send,
+        mut visit: impl FnMut(&Rescued) + Send,
     ) -> Result<Vec<Self>, ReplayError> {
         let mut runs: Vec<Self> = Vec::new();
         let mut reader = RescueReader::new(log, positions);
-        while let Some(Rescued { position, original }) = reader.next().await? {
-            visit(&original);
+        while let Some(rescued) = reader.next().await? {
+            visit(&rescued);
+
+            let Rescued { position, original } = rescued;
 
             let next_position = position.saturating_add(1);
             match runs.last_mut() {

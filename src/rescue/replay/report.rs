@@ -31,6 +31,12 @@ pub struct Outcome {
     /// The topic has `message.timestamp.type=LogAppendTime`.
     #[serde(skip)]
     pub gets_new_timestamps: bool,
+    /// No transaction marker was found in the topic.
+    #[serde(skip)]
+    pub gets_first_markers: bool,
+    /// The topic has records with the keys and values of the first rescued ones.
+    #[serde(skip)]
+    pub is_computed_again: bool,
 }
 
 impl Outcome {

@@ -1,9 +1,11 @@
 //! Reads the configs and rights of the topic that gets rescued records. Must not read records.
 
 use std::slice::from_ref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::replay::expiry::Retention;
 use truemirror_domain::topics::desired::tombstones_kept;
 use truemirror_kafka::admin::permissions::{DESCRIBE_CONFIGS, READ, WRITE, allowed, missing};
 use truemirror_kafka::admin::{describe_configs, effective};
@@ -18,6 +20,7 @@ pub(super) struct TargetConfigs {
     /// `None` unless the topic is compacted.
     pub(super) tombstones_kept: Option<Duration>,
     pub(super) has_append_time: bool,
+    pub(super) retention: Option<Retention>,
 }
 
 /// Fails if truemirror lacks a right on the topic.
@@ -43,7 +46,30 @@ pub(super) async fn inspect(target: &Place) -> Result<TargetConfigs, ReplayError
     let timestamp_type = values.get("message.timestamp.type");
     Ok(TargetConfigs {
         tombstones_kept: tombstones_kept(&values),
+        retention: Retention::of(&values),
         has_append_time: timestamp_type.is_some_and(|kind| &**kind == "LogAppendTime"),
+    })
+}
+
+/// Fails if the topic would soon delete a record with this timestamp.
+pub(super) fn check_retention(
+    target: &Place,
+    retention: Retention,
+    oldest_ms: i64,
+) -> Result<(), ReplayError> {
+    let Some(needed) = retention.needed_for(oldest_ms, truemirror_host::wall_clock_ms()) else {
+        return Ok(());
+    };
+
+    let alter = target
+        .site
+        .cluster
+        .tools()
+        .topic_configs("--alter", &target.topic);
+    Err(ReplayError::WouldExpire {
+        cluster: Arc::clone(&target.site.name),
+        retention_ms: retention.0.as_millis(),
+        command: format!("{alter} --add-config retention.ms={}", needed.as_millis()),
     })
 }
 

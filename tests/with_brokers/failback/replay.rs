@@ -144,7 +144,10 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     let changelog = format!("{topic}-changelog");
     let topics = [topic.as_str(), changelog.as_str()];
     for name in topics {
-        active.create_topic(name, 2, 1, &[]).await;
+        // Some of the odd records are decades old.
+        active
+            .create_topic(name, 2, 1, &[("retention.ms", "-1")])
+            .await;
         produce(active, name, 0, &records(1, 10)).await;
         allow((TOPIC, name, LITERAL), &[READ, DESCRIBE_CONFIGS]).await;
     }
@@ -183,7 +186,8 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     let status = text(&operate(&mut daemon, &["status"]).await.stdout);
     let advice = format!("truemirror replay --mirror test --topics {topic}\n");
     assert!(status.contains(&advice), "{status}");
-    assert_eq!(status.matches("truemirror replay").count(), 1, "{status}");
+    assert_eq!(status.matches("truemirror replay").count(), 2, "{status}");
+    assert!(status.contains("despite its name"), "{status}");
     assert!(status.contains("do not send them again"), "{status}");
 
     let (code, printed) = offline("replay", &file, &["--all"]).await;
@@ -202,6 +206,7 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     })
     .await;
     assert!(preview.contains("would send 47 records"), "{preview}");
+    assert!(preview.contains("transaction markers"), "{preview}");
     assert_eq!(end_of(active, &topic).await, 15);
 
     let (code, printed) = offline("replay", &file, &["--all", "--yes"]).await;

@@ -1,0 +1,74 @@
+//! Decides whether retention would delete a replayed record before consumers can read it. Must not
+//! read a log.
+//!
+//! A replayed record keeps its timestamp, and a broker deletes a segment by its newest timestamp.
+//! The commit marker does not protect the record, because it can begin the next segment.
+
+use std::time::Duration;
+
+use crate::topics::desired::Values;
+
+/// Consumers get at least this time, or a quarter of a shorter retention.
+const READING_TIME: Duration = Duration::from_secs(3_600);
+
+/// The `retention.ms` of a topic that deletes records by their producers' timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention(pub Duration);
+
+impl Retention {
+    pub fn of(effective: &Values) -> Option<Self> {
+        let value = |key| effective.get(key).map(|value| &**value);
+        let deletes = value("cleanup.policy")?.contains("delete");
+        let keeps_timestamps = value("message.timestamp.type") != Some("LogAppendTime");
+
+        // The unlimited retention -1 is no unsigned number.
+        let retention = Duration::from_millis(value("retention.ms")?.parse().ok()?);
+        (deletes && keeps_timestamps).then_some(Self(retention))
+    }
+
+    /// `None` if a record with this timestamp stays long enough. Otherwise the value under which it
+    /// stays for another day.
+    pub fn needed_for(self, timestamp_ms: i64, now_ms: i64) -> Option<Duration> {
+        let age = Duration::from_millis(now_ms.saturating_sub(timestamp_ms).try_into().ok()?);
+        let remaining = self.0.saturating_sub(age);
+        (remaining <= READING_TIME.min(self.0 / 4)).then(|| age.saturating_add(READING_TIME * 24))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_needs_a_longer_retention_shortly_before_it_expires() {
+        const DAY: i64 = 86_400_000;
+        for (policy, timestamps, retention, age, expected) in [
+            ("delete", "CreateTime", 60_000, 70_000, Some(86_470_000)),
+            (
+                "compact,delete",
+                "CreateTime",
+                60_000,
+                50_000,
+                Some(86_450_000),
+            ),
+            ("delete", "CreateTime", 60_000, 40_000, None),
+            ("delete", "CreateTime", 7 * DAY, 6 * DAY, None),
+            ("delete", "CreateTime", 60_000, -DAY, None),
+            ("delete", "CreateTime", -1, DAY, None),
+            ("compact", "CreateTime", 60_000, DAY, None),
+            ("delete", "LogAppendTime", 60_000, DAY, None),
+        ] {
+            let configs = Values::from([
+                ("cleanup.policy".into(), policy.into()),
+                ("message.timestamp.type".into(), timestamps.into()),
+                ("retention.ms".into(), retention.to_string().into()),
+            ]);
+            let needed = Retention::of(&configs).and_then(|limit| limit.needed_for(DAY, DAY + age));
+            assert_eq!(
+                needed,
+                expected.map(Duration::from_millis),
+                "{configs:?} at {age}"
+            );
+        }
+    }
+}
