@@ -139,6 +139,14 @@ impl MirrorView<'_> {
             site_of(cluster).listed(cluster.metadata()?, topic)
         };
         let (saved, active) = (place(self.destination, name)?, place(self.source, topic)?);
+        if journal.has_lost_progress(&saved, self.source.topic_id(JOURNAL_TOPIC)) {
+            return Some(format!(
+                "compare them with {topic}: {}\nto send all of them again: {}",
+                LeftOut::ProgressLost,
+                self.replay_command(from_ref(name))
+            ));
+        }
+
         if Instant::now() >= deadline {
             return None;
         }

@@ -88,7 +88,7 @@ impl Job<'_> {
         }
 
         self.confirm(&replay.route).await?;
-        prepared.complete().await?;
+        prepared.complete(outcome).await?;
         Ok(Ending::Replayed)
     }
 

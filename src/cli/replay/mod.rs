@@ -240,7 +240,7 @@ async fn add_jobs<'c>(
                 place: other.place.clone(),
                 goes_first: jobs.iter().any(replays_it),
             });
-            if *state == Handled::NotYet {
+            if matches!(state, Handled::NotYet | Handled::Unknown) {
                 unfinished_siblings.push(other.place.clone());
             }
         }
@@ -286,6 +286,8 @@ async fn handled(
             Handled::Replayed
         } else if clusters.is_acknowledged(rescue) {
             Handled::Acknowledged
+        } else if journal.has_lost_progress(place, clusters.journal_id(rescue.side.other())) {
+            Handled::Unknown
         } else {
             Handled::NotYet
         },

@@ -94,6 +94,13 @@ impl Row {
         if let Some(application) = application_of(topic) {
             warnings.push(format!("{topic}: {}.", LeftOut::Internal(application)));
         }
+        if let Some(cause) = &outcome.missing_receipt {
+            warnings.push(format!(
+                "Only the active cluster has the proof that {} is replayed: {cause}. Delete this \
+                 rescue topic as soon as the standby has the records.",
+                self.rescue.topic
+            ));
+        }
         if outcome.is_computed_again {
             warnings.push(format!(
                 "{topic} already had most of the first rescued records again. An application has \
@@ -207,10 +214,12 @@ pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
 }
 
 pub(super) fn exit_code(rows: &[Row]) -> u8 {
-    if rows
-        .iter()
-        .any(|row| matches!(row.ending, Ending::Failed(_)))
-    {
+    if rows.iter().any(|row| {
+        matches!(
+            row.ending,
+            Ending::Failed(_) | Ending::LeftOut(LeftOut::ProgressLost)
+        )
+    }) {
         exit::FAILED
     } else if rows.iter().any(|row| !row.outcome.raced_keys.is_empty()) {
         exit::HAS_TASKS

@@ -18,6 +18,8 @@ pub enum SelectedBy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
     NotYet,
+    /// A replay has begun, and its journal is lost.
+    Unknown,
     /// An operator has ended its task with `recover`.
     Acknowledged,
     Replayed,
@@ -28,6 +30,7 @@ pub enum Handled {
 pub enum LeftOut {
     Replayed,
     Acknowledged,
+    ProgressLost,
     Internal(Application),
 }
 
@@ -39,6 +42,10 @@ impl fmt::Display for LeftOut {
             }
             Self::Acknowledged => formatter.write_str(
                 "an operator has acknowledged it, and may have sent its records by hand",
+            ),
+            Self::ProgressLost => formatter.write_str(
+                "a replay has begun and its journal is lost, so the topic may have some or all of \
+                 the records",
             ),
             Self::Internal(application) => write!(
                 formatter,
@@ -66,6 +73,7 @@ pub fn left_out(topic: &str, selected_by: SelectedBy, handled: Handled) -> Optio
     match (handled, selected_by) {
         (Handled::Replayed, _) => Some(LeftOut::Replayed),
         (_, SelectedBy::OwnName) | (Handled::NotYet, SelectedBy::TopicName) => None,
+        (Handled::Unknown, _) => Some(LeftOut::ProgressLost),
         (Handled::Acknowledged, _) => Some(LeftOut::Acknowledged),
         (Handled::NotYet, SelectedBy::Pattern) => application_of(topic).map(LeftOut::Internal),
     }

@@ -30,6 +30,34 @@ pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
     format!("{}{ending}", shortened(topic, room)).into()
 }
 
+/// The name of a new rescue topic. A replay orders rescue topics by their names, so it sorts after
+/// those among `existing`, even if the clock of another host was ahead.
+pub fn next_rescue_topic<'n>(
+    topic: &str,
+    now_ms: i64,
+    existing: impl IntoIterator<Item = &'n Arc<str>>,
+) -> Arc<str> {
+    const END_OF_YEAR_9999_MS: i64 = 253_402_300_799_000;
+
+    let prefix = rescue_prefix(topic);
+    let own = existing
+        .into_iter()
+        .filter(|name| name.starts_with(&prefix) && is_rescue_topic(name));
+    let latest = own.max();
+
+    // A binary search for the earliest time that gives a later name.
+    let (mut earliest, mut late_enough) = (now_ms, END_OF_YEAR_9999_MS);
+    while earliest < late_enough {
+        let middle = earliest + (late_enough - earliest) / 2;
+        if Some(&rescue_topic(topic, middle)) > latest {
+            late_enough = middle;
+        } else {
+            earliest = middle + 1;
+        }
+    }
+    rescue_topic(topic, earliest)
+}
+
 /// The common beginning of the names of all rescue topics of a topic.
 pub fn rescue_prefix(topic: &str) -> String {
     let name = rescue_topic(topic, 0);
@@ -125,6 +153,19 @@ fn checksum(text: &str) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_rescue_topic_sorts_last_whatever_the_clock_says() {
+        for (existing, expected) in [
+            ("other.diverged.20301231T235959Z", "19700101T000100Z"),
+            ("t.diverged.19700101T000000Z", "19700101T000100Z"),
+            ("t.diverged.19700101T000100Z", "19700101T000101Z"),
+            ("t.diverged.20301231T235959Z", "20310101T000000Z"),
+        ] {
+            let name = next_rescue_topic("t", 60_000, [&existing.into()]);
+            assert_eq!(*name, format!("t.diverged.{expected}"));
+        }
+    }
 
     #[test]
     fn a_name_has_the_topic_and_the_time_and_is_known_again() {

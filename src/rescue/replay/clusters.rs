@@ -15,7 +15,8 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::Scope;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::another_source;
-use truemirror_domain::topics::rescue::rescued_topic;
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
+use truemirror_domain::types::TopicId;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
 
@@ -192,6 +193,10 @@ impl<'c> Clusters<'c> {
         }
         found.sort_by(|one, other| one.place.topic.cmp(&other.place.topic));
         found
+    }
+
+    pub fn journal_id(&self, side: Side) -> Option<TopicId> {
+        self.listed[side].listing.id_of(JOURNAL_TOPIC)
     }
 
     pub fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {

@@ -53,6 +53,8 @@ pub enum ReplayError {
         retention_ms: u128,
         command: String,
     },
+    #[error("{standby} has not copied the records yet")]
+    NotCopied { standby: Arc<str> },
     #[error("cannot create the topic for the progress ({GRANTS})")]
     NoJournal(#[source] Box<AdminError>),
     #[error(

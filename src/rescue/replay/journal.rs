@@ -47,6 +47,10 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub(super) enum Step {
+    /// Only beside the rescue topic: the journal with this topic id gets the progress.
+    Begun {
+        journal_id: String,
+    },
     Sent(Sent),
     /// All partitions are sent, and the keys that raced are named.
     Complete {
@@ -55,6 +59,14 @@ pub(super) enum Step {
     /// A step that only a later version knows.
     #[serde(other)]
     Other,
+}
+
+impl Step {
+    pub(super) fn begun(journal_id: TopicId) -> Self {
+        Self::Begun {
+            journal_id: hexadecimal(journal_id),
+        }
+    }
 }
 
 /// One transaction with records of one partition.
@@ -69,9 +81,12 @@ pub(super) struct Sent {
     /// The first rescue topic that has had these records, which tells their age. It is an older
     /// one than that of the entry if a failover has lost the records again.
     pub(super) origin: String,
-    /// The newest rescue topic of the topic at the time of the transaction. The names end with
-    /// their times, so this orders transactions and rescues without the clock of a broker.
+    /// The last of `rescue_topics`. Version 0.4.0 reads and writes only this name.
     pub(super) newest_rescue_topic: String,
+    /// The rescue topics of the topic at the time of the transaction. Any other one is later,
+    /// whatever time its name has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) rescue_topics: Vec<String>,
 }
 
 impl Entry {
@@ -85,7 +100,7 @@ impl Entry {
     }
 
     fn is_of(&self, rescue_topic: &str, topic_id: TopicId) -> bool {
-        self.rescue_topic == rescue_topic && self.rescue_topic_id == hexadecimal(topic_id)
+        self.rescue_topic == rescue_topic && is_recorded_as(topic_id, &self.rescue_topic_id)
     }
 
     pub(super) fn record(&self) -> Record {
@@ -102,6 +117,10 @@ impl Entry {
 
 fn hexadecimal(topic_id: TopicId) -> String {
     format!("{:032x}", u128::from_be_bytes(topic_id.0))
+}
+
+fn is_recorded_as(listed: TopicId, hexadecimal: &str) -> bool {
+    u128::from_str_radix(hexadecimal, 16).is_ok_and(|id| TopicId(id.to_be_bytes()).may_be(listed))
 }
 
 /// How far a reader goes in a journal with an open transaction.
@@ -142,7 +161,10 @@ impl Transaction<'_> {
     }
 
     pub(super) fn is_older_than(&self, rescue: &Place) -> bool {
-        *self.sent.newest_rescue_topic < *rescue.topic
+        match self.sent.rescue_topics.as_slice() {
+            [] => *self.sent.newest_rescue_topic < *rescue.topic,
+            known => known.iter().all(|name| **name != *rescue.topic),
+        }
     }
 
     /// True if the records were in the log from which `rescue` was filled later.
@@ -240,9 +262,26 @@ impl Journal {
             .any(|step| *step == complete)
     }
 
-    pub(super) fn has_sent_from(&self, rescue: &Place) -> bool {
-        self.steps_of(&rescue.topic, rescue.topic_id)
-            .any(|step| matches!(step, Step::Sent(_)))
+    /// True if a replay has recorded its progress in a journal that no longer exists. `other_journal`
+    /// is the id of the journal on the cluster that does not have the rescue topic.
+    pub fn has_lost_progress(&self, rescue: &Place, other_journal: Option<TopicId>) -> bool {
+        let journals =
+            self.steps_of(&rescue.topic, rescue.topic_id)
+                .filter_map(|step| match step {
+                    Step::Begun { journal_id } => Some(journal_id),
+                    Step::Sent(_) | Step::Complete { .. } | Step::Other => None,
+                });
+        journals
+            .last()
+            .is_some_and(|used| !other_journal.is_some_and(|id| is_recorded_as(id, used)))
+    }
+
+    /// True if a replay has sent records of this rescue topic, or of another one that can have the
+    /// same records.
+    pub(super) fn has_sent_since(&self, rescue: &Place) -> bool {
+        let mut transactions =
+            (0..rescue.partitions).flat_map(|index| self.transactions(rescue, index));
+        transactions.any(|transaction| !transaction.is_older_than(rescue))
     }
 
     fn steps_of(&self, rescue_topic: &str, topic_id: TopicId) -> impl Iterator<Item = &Step> {
@@ -372,6 +411,7 @@ mod tests {
             offsets: vec![100..130, 135..145],
             origin: "q".to_owned(),
             newest_rescue_topic: "s".to_owned(),
+            rescue_topics: Vec::new(),
         });
         for (step, json) in [
             (

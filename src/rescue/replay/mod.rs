@@ -12,22 +12,21 @@ mod lost;
 mod originals;
 mod partition;
 mod place;
+mod receipt;
 mod report;
 mod samples;
 mod sender;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::replay::doubts::{Doubt, Fork, RecordedStop};
 use truemirror_domain::replay::keys::{NewerKeys, RescuedKeys};
-use truemirror_domain::topics::rescue::TRANSACTIONAL_PREFIX;
 use truemirror_host::{boxed, wall_clock_ms};
 use truemirror_kafka::offsets::times::look_up;
-use truemirror_kafka::records::transactional::TransactionalProducer;
 
 pub use self::error::ReplayError;
 pub use self::journal::{Journal, Reach};
@@ -37,6 +36,7 @@ use self::originals::{Rescued, Run};
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
 pub use self::place::{Place, Route, Site};
+use self::receipt::Receipt;
 pub use self::report::{Outcome, Progress, RacedKey, RescuePosition};
 pub use self::samples::are_computed_again;
 use self::sender::{Sender, Session};
@@ -99,6 +99,7 @@ pub struct Prepared<'r> {
     replay: &'r Replay,
     journal: Journal,
     session: Session<'r>,
+    receipt: Option<Receipt<'r>>,
     survey: Survey,
 }
 
@@ -109,6 +110,27 @@ impl Prepared<'_> {
         outcome: &mut Outcome,
         progress: &Progress,
     ) -> Result<(), ReplayError> {
+        let Replay {
+            rescue,
+            route,
+            journal_replicas,
+            ..
+        } = self.replay;
+        if rescue.site.cluster.cluster_id() == route.standby.cluster.cluster_id() {
+            // A standby that cannot run transactions must not keep the records from the applications.
+            match Receipt::begin(
+                route,
+                rescue,
+                *journal_replicas,
+                self.session.journal.topic_id,
+            )
+            .await
+            {
+                Ok(receipt) => self.receipt = Some(receipt),
+                Err(error) => outcome.missing_receipt = Some(chain(&error).to_string()),
+            }
+        }
+
         let session = Some(&mut self.session);
         self.replay
             .replay_partitions(&self.survey, &self.journal, session, outcome, progress)
@@ -117,7 +139,7 @@ impl Prepared<'_> {
 
     /// Ends the task of a rescue topic that is sent. No later call looks at its keys again.
     #[boxed]
-    pub async fn complete(&mut self) -> Result<(), ReplayError> {
+    pub async fn complete(&mut self, outcome: &mut Outcome) -> Result<(), ReplayError> {
         let sum_of_ends = self.survey.sum_of_ends;
         self.session.commit(Step::Complete { sum_of_ends }).await?;
 
@@ -125,7 +147,14 @@ impl Prepared<'_> {
         // `status` right after the command sees the entry.
         Journal::default()
             .read(&self.session.journal, Reach::Everything)
-            .await
+            .await?;
+
+        if let Some(receipt) = &mut self.receipt
+            && let Err(error) = receipt.complete(Step::Complete { sum_of_ends }).await
+        {
+            outcome.missing_receipt = Some(chain(&error).to_string());
+        }
+        Ok(())
     }
 }
 
@@ -164,6 +193,7 @@ impl Replay {
             replay: self,
             journal,
             session,
+            receipt: None,
             survey,
         })
     }
@@ -176,12 +206,9 @@ impl Replay {
 
     /// Fences all earlier calls, and then reads their progress into `journal`.
     async fn take_over(&self, journal: &mut Journal) -> Result<Session<'_>, ReplayError> {
-        let id_of = |topic: &str| Arc::<str>::from(format!("{TRANSACTIONAL_PREFIX}{topic}"));
-
         // A call from before the last failover can still be writing to the standby.
         if let Some(place) = Journal::find(&self.route.standby).await? {
-            let id = id_of(&self.route.standby_topic);
-            TransactionalProducer::take(&self.route.standby.cluster, id).await?;
+            Session::take_producer(&self.route.standby, &self.route.standby_topic).await?;
             journal.read(&place, Reach::Everything).await?;
         }
 
@@ -190,16 +217,14 @@ impl Replay {
             .journal_replicas
             .max(self.route.target.replication_factor);
         let place = Journal::create(active, replicas).await?;
-        let id = id_of(&self.route.target.topic);
-        let producer = TransactionalProducer::take(&active.cluster, id).await?;
+        let producer = Session::take_producer(active, &self.route.target.topic).await?;
         journal.read(&place, Reach::Everything).await?;
 
         Ok(Session {
             producer,
             journal: place,
-            target: &self.route.target,
+            route: &self.route,
             rescue: &self.rescue,
-            newest_rescue: self.route.rescue_topics.last().unwrap_or(&self.rescue),
         })
     }
 
@@ -372,9 +397,10 @@ impl Replay {
             transaction.is_of(&self.rescue)
                 || (self.siblings.iter().any(is_of_it) && !transaction.may_be_in(&self.rescue))
         };
-        // The names of the rescue topics of one topic end with their times.
-        let has_no_newer_records =
-            |transaction: &Transaction<'_>| *transaction.sent.origin <= *name;
+        // Rescue topics that have existed together have names in the order of their creation.
+        let has_no_newer_records = |transaction: &Transaction<'_>| {
+            transaction.is_older_than(&self.rescue) || *transaction.sent.origin <= *name
+        };
 
         for partition in &survey.partitions {
             let index = partition.index;

@@ -37,6 +37,9 @@ pub struct Outcome {
     /// The topic has records with the keys and values of the first rescued ones.
     #[serde(skip)]
     pub is_computed_again: bool,
+    /// Why the cluster of the rescue topic has no proof of the complete replay.
+    #[serde(skip)]
+    pub missing_receipt: Option<String>,
 }
 
 impl Outcome {

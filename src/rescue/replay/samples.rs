@@ -55,7 +55,7 @@ pub async fn are_computed_again(
     active: &Place,
     journal: &Journal,
 ) -> Result<bool, ReplayError> {
-    if journal.has_sent_from(rescue) {
+    if journal.has_sent_since(rescue) {
         return Ok(false);
     }
 

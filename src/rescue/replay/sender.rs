@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::topics::rescue::TRANSACTIONAL_PREFIX;
 use truemirror_domain::types::{Codec, ProducerId};
 use truemirror_kafka::record_format::describe;
 use truemirror_kafka::records::transactional::{ProducerError, TransactionalProducer};
@@ -13,7 +14,7 @@ use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
 use super::journal::{Entry, Sent, Step};
-use super::place::Place;
+use super::place::{Place, Route, Site};
 use crate::batch::Batcher;
 
 /// A transaction ends after so many batches, or at this age. read_committed consumers of the
@@ -25,15 +26,25 @@ const TRANSACTION_AGE: Duration = Duration::from_secs(2);
 pub(super) struct Session<'r> {
     pub(super) producer: TransactionalProducer,
     pub(super) journal: Place,
-    pub(super) target: &'r Place,
+    pub(super) route: &'r Route,
     pub(super) rescue: &'r Place,
-    pub(super) newest_rescue: &'r Place,
 }
 
 impl Session<'_> {
+    /// Fences each earlier replay into this topic.
+    pub(super) async fn take_producer(
+        site: &Site,
+        topic: &str,
+    ) -> Result<TransactionalProducer, ProducerError> {
+        TransactionalProducer::take(
+            &site.cluster,
+            format!("{TRANSACTIONAL_PREFIX}{topic}").into(),
+        )
+        .await
+    }
     /// Commits the open transaction together with its entry.
     pub(super) async fn commit(&mut self, step: Step) -> Result<(), ReplayError> {
-        let records = [Entry::new(self.target, self.rescue, step).record()];
+        let records = [Entry::new(&self.route.target, self.rescue, step).record()];
         let journal = self.journal.partition(0);
         self.producer.send(&journal, &records, Codec::None).await?;
         Ok(self.producer.commit().await?)
@@ -120,13 +131,19 @@ impl<'s, 'r> Sender<'s, 'r> {
 
     async fn commit(&mut self, position: i64) -> Result<(), ReplayError> {
         let Transaction { offsets, .. } = std::mem::take(&mut self.open);
+        let rescue_topics = &self.session.route.rescue_topics;
+        let newest = rescue_topics.last().unwrap_or(self.session.rescue);
         let step = Step::Sent(Sent {
             partition: self.index,
             position,
             producer_id: self.producer_id().0,
             offsets: offsets.clone(),
             origin: self.origin.unwrap_or(&self.session.rescue.topic).to_owned(),
-            newest_rescue_topic: self.session.newest_rescue.topic.to_string(),
+            newest_rescue_topic: newest.topic.to_string(),
+            rescue_topics: rescue_topics
+                .iter()
+                .map(|place| place.topic.to_string())
+                .collect(),
         });
         self.session.commit(step).await?;
 
@@ -161,7 +178,7 @@ impl<'s, 'r> Sender<'s, 'r> {
                     // The records in front of this one stay, and the next call begins with it.
                     self.commit(first.offset).await?;
                     return Err(ReplayError::RecordRefused {
-                        target: self.session.target.partition(self.index),
+                        target: self.session.route.target.partition(self.index),
                         position: first.offset,
                         record: describe(first),
                         code,
@@ -176,7 +193,7 @@ impl<'s, 'r> Sender<'s, 'r> {
 
     async fn append(&mut self, batch: &[Record], codec: Codec) -> Result<(), ProducerError> {
         self.open.begun_at.get_or_insert_with(Instant::now);
-        let partition = self.session.target.partition(self.index);
+        let partition = self.session.route.target.partition(self.index);
         let start = self.session.producer.send(&partition, batch, codec).await?;
         let end = start.saturating_add(i64::try_from(batch.len()).unwrap_or(i64::MAX));
         match self.open.offsets.last_mut() {

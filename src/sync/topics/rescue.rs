@@ -12,7 +12,8 @@ use truemirror_domain::append::AppendFailure;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
+use truemirror_domain::topics::rescue::next_rescue_topic;
+use truemirror_domain::topics::rescue::rescue_prefix;
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_removal::Subject;
 use truemirror_rescue::{Rescue, RescueError, RescueParts};
@@ -95,7 +96,9 @@ async fn choose_rescue_topic(
         }
     }
 
-    let name = rescue_topic(subject.name, (context.wall_clock_ms)());
+    let (source, destination) = (context.source.leaders(), context.destination.leaders());
+    let existing = source.topics.keys().chain(destination.topics.keys());
+    let name = next_rescue_topic(subject.name, (context.wall_clock_ms)(), existing);
     record_name(context, subject.name, Some(Arc::clone(&name))).await?;
     Ok(name)
 }

@@ -8,6 +8,7 @@ pub(crate) mod pairs;
 mod recreate;
 mod removal;
 mod replay;
+mod replay_limits;
 pub(crate) mod rescue;
 pub(crate) mod round_trips;
 pub(crate) mod takeover;

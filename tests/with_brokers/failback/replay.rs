@@ -32,7 +32,7 @@ const ADD_PARTITIONS_TO_TXN: i16 = 24;
 const END_TXN: i16 = 26;
 
 /// The records that a read_committed consumer sees in a partition: in their order, without offsets.
-async fn contents(cluster: &KafkaCluster, topic: &str, partition: i32) -> Vec<String> {
+pub(super) async fn contents(cluster: &KafkaCluster, topic: &str, partition: i32) -> Vec<String> {
     let lines = read_all(&cluster.direct_bootstrap(), topic, "read_committed").await;
     let start = format!("{partition}: offset ");
     let mut records: Vec<(i64, &str)> = lines
@@ -45,7 +45,7 @@ async fn contents(cluster: &KafkaCluster, topic: &str, partition: i32) -> Vec<St
 }
 
 /// The records of a rescue topic in the format of the released versions.
-fn rescued(records: &[TestRecord], first_offset: i64) -> Vec<TestRecord> {
+pub(super) fn rescued(records: &[TestRecord], first_offset: i64) -> Vec<TestRecord> {
     let rescue = |(offset, record): (i64, &TestRecord)| {
         let mut headers = record.headers.clone();
         for (name, value) in [
@@ -65,7 +65,7 @@ fn rescued(records: &[TestRecord], first_offset: i64) -> Vec<TestRecord> {
 }
 
 /// Gives each record the same time, as a fast producer does.
-fn timed(mut records: Vec<TestRecord>) -> Vec<TestRecord> {
+pub(super) fn timed(mut records: Vec<TestRecord>) -> Vec<TestRecord> {
     let now_ms = truemirror_host::wall_clock_ms();
     for record in &mut records {
         record.timestamp = Some(now_ms);
@@ -73,7 +73,7 @@ fn timed(mut records: Vec<TestRecord>) -> Vec<TestRecord> {
     records
 }
 
-fn incompressible(key: &str, bytes: usize) -> TestRecord {
+pub(super) fn incompressible(key: &str, bytes: usize) -> TestRecord {
     TestRecord {
         value: Some((0..bytes).map(|_| rand::random()).collect()),
         ..TestRecord::new(key, "")
@@ -98,12 +98,12 @@ async fn rows_of(replay: Child, exit_code: i32) -> Vec<Value> {
     document["rescue_topics"].as_array().unwrap().clone()
 }
 
-async fn replay(file: &Path, arguments: &[&str], exit_code: i32) -> Vec<Value> {
+pub(super) async fn replay(file: &Path, arguments: &[&str], exit_code: i32) -> Vec<Value> {
     rows_of(start_replay(file, arguments), exit_code).await
 }
 
 #[track_caller]
-fn assert_fails_with(row: &Value, words: &str) {
+pub(super) fn assert_fails_with(row: &Value, words: &str) {
     assert_eq!(row["result"], "failed", "{row:#}");
     assert!(row["reason"].as_str().unwrap().contains(words), "{row:#}");
 }
@@ -117,7 +117,7 @@ async fn wait_for_growth(cluster: &KafkaCluster, topic: &str, offsets: i64) {
     .await;
 }
 
-async fn set_config(cluster: &KafkaCluster, topic: &str, key: &str, value: &str) {
+pub(super) async fn set_config(cluster: &KafkaCluster, topic: &str, key: &str, value: &str) {
     let of = ConfigOf::Topic(topic.to_owned());
     cluster.alter_config(&of, &[(key, Some(value))]).await;
 }

@@ -1,0 +1,77 @@
+//! Records a replay in the journal beside its rescue topic. Must not send rescued records.
+//!
+//! The progress of a replay is on the active cluster, and is lost if that cluster is built anew. The
+//! receipt lasts as long as the rescue topic: it says that a replay has begun, and later that both
+//! clusters have its records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use truemirror_domain::types::TopicId;
+
+use super::error::ReplayError;
+use super::journal::{Journal, Step};
+use super::place::{PAUSE, Place, Route};
+use super::sender::Session;
+
+/// The time for the mirror to copy the replayed records.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Receipt<'r>(Session<'r>);
+
+impl<'r> Receipt<'r> {
+    /// `progress_in` is the id of the journal on the active cluster.
+    pub(super) async fn begin(
+        route: &'r Route,
+        rescue: &'r Place,
+        replicas: i16,
+        progress_in: TopicId,
+    ) -> Result<Self, ReplayError> {
+        // The producer comes first, because each later call needs one wherever it finds a journal.
+        let producer = Session::take_producer(&route.standby, &route.standby_topic).await?;
+        let journal =
+            Journal::create(&route.standby, replicas.max(rescue.replication_factor)).await?;
+
+        let mut session = Session {
+            producer,
+            journal,
+            route,
+            rescue,
+        };
+        session.commit(Step::begun(progress_in)).await?;
+        Ok(Self(session))
+    }
+
+    /// Waits for the copy first. Without it, the loss of the active cluster would leave a rescue
+    /// topic that counts as replayed and has the only instance of its records.
+    pub(super) async fn complete(&mut self, step: Step) -> Result<(), ReplayError> {
+        let route = self.0.route;
+        match timeout(COPY_TIMEOUT, until_copied(route)).await {
+            Ok(copied) => copied?,
+            Err(_) => {
+                return Err(ReplayError::NotCopied {
+                    standby: Arc::clone(&route.standby.name),
+                });
+            }
+        }
+        self.0.commit(step).await
+    }
+}
+
+async fn until_copied(route: &Route) -> Result<(), ReplayError> {
+    let originals = route.target.all_bounds().await?;
+    loop {
+        if let Some(copy) = route.standby.describe(&route.standby_topic).await? {
+            let copies = copy.all_bounds().await?;
+            if copies
+                .iter()
+                .zip(&originals)
+                .all(|(copy, original)| copy.end >= original.end)
+            {
+                return Ok(());
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
