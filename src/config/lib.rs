@@ -70,6 +70,7 @@ pub use self::servers::{Server, split_servers};
 pub use self::sites::way_back;
 pub use self::takeover::Takeover;
 pub use self::text::decode;
+pub use self::topics::CONFIG_EXCLUDE;
 pub use self::variables::{resolved, variable_remedy};
 
 /// The whole configuration of one process.

@@ -10,7 +10,7 @@ use crate::document::{Section, Text};
 use crate::{NamePatterns, OnUnselected, TopicFilter, Topics, is_topic_name};
 
 /// Topic configs that depend on the cluster, and by default are not copied.
-const CONFIG_EXCLUDE: [&str; 6] = [
+pub const CONFIG_EXCLUDE: [&str; 6] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     "min.insync.replicas",

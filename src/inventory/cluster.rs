@@ -12,9 +12,9 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::broker_settings::broker_settings;
 use truemirror_kafka::admin::describe_some_configs;
 use truemirror_kafka::admin::permissions::{Visibility, visibility};
-use truemirror_kafka::admin::{Configs, describe_broker_configs};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
@@ -255,20 +255,12 @@ impl ClusterInventory {
 
     /// The settings of the authorizer; `None` if no broker shows its configs.
     pub async fn authorizer_settings(&self) -> Option<Settings> {
-        let reading = timeout(self.time_limit, self.read_broker_configs());
+        self.metadata()?;
+        let reading = timeout(self.time_limit, broker_settings(&self.cluster));
         let configs = reading.await.ok()??;
 
         let entries = configs.iter();
         let values = entries.map(|(key, entry)| (&**key, entry.value.as_deref()));
         Some(Settings::of_broker(&values.collect()))
-    }
-
-    async fn read_broker_configs(&self) -> Option<Configs> {
-        let broker = *self.metadata()?.brokers.keys().next()?;
-        let connection = self.cluster.broker(broker, Lane::Control).await.ok()?;
-        let request_timeout = self.cluster.options().request_timeout;
-        describe_broker_configs(&connection, broker, request_timeout)
-            .await
-            .ok()
     }
 }

@@ -116,7 +116,7 @@ pub(super) async fn creation_obstacle(
         }
     }
 
-    // A tiered topic refuses values that the new topic, which is not tiered, takes.
+    // A tiered topic refuses values that the new topic takes, if need be without tiering.
     if Tiering::of(&destination) != Tiering::Off {
         unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
     }

@@ -42,6 +42,7 @@ pub mod status;
 pub mod steps;
 pub mod stillness;
 pub mod streams;
+pub mod tiered;
 pub mod transactions;
 
 use std::sync::OnceLock;

@@ -12,4 +12,5 @@ pub mod replication;
 pub mod rescue;
 pub mod selection;
 pub mod size_limit;
+pub mod tiering;
 pub mod write_fence;

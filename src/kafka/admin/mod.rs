@@ -2,6 +2,7 @@
 //! retry, nor choose the broker.
 
 pub mod acls;
+pub mod broker_settings;
 mod configs;
 mod errors;
 pub mod log_sizes;
@@ -9,6 +10,7 @@ pub mod permissions;
 pub mod quotas;
 pub mod replication;
 pub mod source_topic;
+pub mod tiering;
 mod topics;
 
 use std::sync::Arc;

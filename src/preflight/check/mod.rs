@@ -27,6 +27,7 @@ mod short;
 mod state;
 mod table;
 mod takeover;
+mod tiering;
 mod topics;
 mod transactions;
 mod write_fence;

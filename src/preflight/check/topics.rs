@@ -43,6 +43,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         return;
     }
     check_permissions(pair, &matched, planned, report).await;
+    super::tiering::check(pair, planned, report).await;
 
     // The row about the replication factor stands for all topics that cannot be created.
     let lacks_brokers = lacks_brokers(mirror, destination);
@@ -73,16 +74,6 @@ fn planned_topics<'t>(
         match &topic.plan {
             TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. } => {
                 let value = |key: &str| source.effective.get(key).map(|value| &**value);
-                if value("remote.storage.enable") == Some("true") {
-                    let found =
-                        format!("{name} has remote.storage.enable=true; the copy is not tiered");
-                    report.warn(
-                        "tiered storage",
-                        label,
-                        RowCause::TieredStorage.at_topic(name, found),
-                        format!("plan the disks of {destination} for the whole topic"),
-                    );
-                }
                 if value("cleanup.policy") == Some("compact") {
                     compacted.push(name);
                 }

@@ -87,7 +87,7 @@ fn topic_rows(
             let mut in_force = creatable.configs.clone();
             in_force.extend(creation.configs.clone());
             let held = held_configs(&source.effective, &in_force);
-            let copied = creation.configs.iter();
+            let copied = creation.configs.iter().chain(&topic.tiering);
             let copied = copied.filter(|(key, _)| !held.contains_key(*key));
             let factor = creatable
                 .replication_factor
@@ -120,7 +120,14 @@ fn topic_rows(
             let copied = |key: &str| is_copied(key, config_exclude) && !is_reserved(known, key);
             let of_source = shown(&source.own);
             let here = shown(&destination.own);
-            let differ = differences(&of_source, &here, &held, copied);
+            let mut differ = differences(&of_source, &here, &held, copied);
+            differ.extend(
+                topic
+                    .tiering
+                    .clone()
+                    .into_iter()
+                    .map(|(key, value)| (key, Some(value))),
+            );
             rows.extend(differ.into_iter().map(|(key, value)| {
                 let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
                 row.config_change(destination.own.get(&key), value.as_deref())
@@ -248,6 +255,7 @@ mod tests {
         let topic = |factor| Topic {
             partitions: 3,
             has_write_fence: false,
+            tiering: Values::new(),
             plan: TopicPlan::Create {
                 creation: creation(3, &source, policy),
                 source: source.clone(),
@@ -289,6 +297,7 @@ mod tests {
         let topic = |partitions, effective: &Values, own: &[(&str, &str)]| Topic {
             partitions: 3,
             has_write_fence: false,
+            tiering: Values::new(),
             plan: TopicPlan::Keep {
                 partitions,
                 source: source(),
@@ -324,6 +333,7 @@ mod tests {
         let topic = Topic {
             partitions: 3,
             has_write_fence: false,
+            tiering: Values::new(),
             plan: TopicPlan::Taken {
                 by: crate::survey::topics::TakenBy::OtherPrefix,
                 reason: "mirror a has it".to_owned(),

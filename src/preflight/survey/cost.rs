@@ -176,7 +176,7 @@ impl Setup {
             method,
             threshold: self.fill.threshold,
             partitions: topic.partitions,
-            may_lead: true,
+            may_lead: !topic.is_tiered,
             source_offsets: part.source_offsets,
             may_bulk: part.stretch.kind != Kind::Holes || is_cleaned,
         };
@@ -424,6 +424,7 @@ mod tests {
             source_offsets: 0,
         });
         TopicStretches {
+            is_tiered: false,
             topic: "t".into(),
             behind_horizon: 0,
             partitions: number(missing.len()),

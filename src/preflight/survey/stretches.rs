@@ -22,7 +22,7 @@ use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
 use truemirror_verify::{Ends, VerifyOptions, read_ends};
 
 use super::samples::{self, Uncopied};
-use super::topics::configs;
+use super::topics::{configs, with_tiered_copies};
 use super::{Connected, Pair, SurveyError};
 
 /// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a
@@ -50,6 +50,8 @@ pub(super) struct TopicStretches {
     pub(super) partitions: u32,
     /// The replication factor at the destination.
     pub(super) replicas: u32,
+    /// No takeover fills a tiered copy.
+    pub(super) is_tiered: bool,
     pub(super) parts: Vec<Part>,
     /// The percentage of the offsets in front of which a bulk fill would end, by the longest
     /// partition.
@@ -145,11 +147,13 @@ pub(super) async fn read(
     } else {
         replicas_of_new_topics(pair).await
     };
+    let tiered = with_tiered_copies(pair, &Vec::from_iter(parts.keys().cloned())).await;
     let topics = parts.into_iter().map(|(topic, parts)| {
         let source = pair.source.listing.topics.get(&topic);
         let copy = pair.destination.listing.topics.get(&topic);
         let first = copy.and_then(|copy| copy.partitions.values().next());
         TopicStretches {
+            is_tiered: tiered.contains(&topic),
             behind_horizon: behind.get(&topic).copied().unwrap_or(0),
             topic,
             partitions: source.map_or(1, |source| number(source.partitions.len())),

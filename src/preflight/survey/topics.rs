@@ -2,6 +2,7 @@
 //! `domain::topics` does. Must not create a topic: a creation is only validated.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::sync::Arc;
 
@@ -14,12 +15,15 @@ use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::Values;
 use truemirror_domain::topics::desired::{
     ConfigChange, Creation, Policy, SourceConfigs, TopicAction, creation, next_step,
 };
 use truemirror_domain::topics::replication::Replication;
+use truemirror_domain::topics::tiering::is_tiered;
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
 };
@@ -42,6 +46,8 @@ pub(crate) struct Topic {
     pub plan: TopicPlan,
     /// A switch has left its write fence at the destination. `run` takes it over.
     pub(crate) has_write_fence: bool,
+    /// The configs of tiered storage that `run` sets on the copy.
+    pub(crate) tiering: Values,
 }
 
 /// The plan for a topic.
@@ -90,7 +96,14 @@ impl Topic {
             partitions,
             plan,
             has_write_fence: false,
+            tiering: Values::new(),
         }
+    }
+
+    /// True if the copy is tiered, or if `run` makes it so.
+    pub(crate) fn has_tiered_copy(&self) -> bool {
+        is_tiered(&self.tiering)
+            || matches!(&self.plan, TopicPlan::Keep { destination, .. } if is_tiered(&destination.effective))
     }
 
     /// True if `run` would mirror the topic, and commit group offsets for it.
@@ -231,10 +244,53 @@ pub(crate) async fn plan_topics(
         here: pair.states,
         there,
     };
+    let storage = TieredStorage::of(&pair.destination.cluster);
     for (name, topic) in &mut topics {
         topic.has_write_fence = earlier.has_write_fence(name);
+
+        let (source, copy) = match &topic.plan {
+            TopicPlan::Create {
+                source, creatable, ..
+            } => (source, &creatable.configs),
+            TopicPlan::Keep {
+                source,
+                destination,
+                ..
+            } => (source, &destination.effective),
+            _ => continue,
+        };
+        topic.tiering = storage
+            .missing_configs(source, copy, &pair.mirror.topics.config_exclude)
+            .await;
     }
     topics
+}
+
+/// The topics among `names` whose copies are tiered, or would be.
+pub(super) async fn with_tiered_copies(pair: &Pair<'_>, names: &[Arc<str>]) -> BTreeSet<Arc<str>> {
+    let (sources, mut copies) = configs_of_both(pair, names).await;
+    let storage = TieredStorage::of(&pair.destination.cluster);
+
+    let mut tiered = BTreeSet::new();
+    for (name, source) in sources {
+        let Ok(source) = source else { continue };
+        let copy = copies
+            .remove(&name)
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        let in_force = topic_configs(&copy).effective;
+        let missing = storage
+            .missing_configs(
+                &source.configs(&copy),
+                &in_force,
+                &pair.mirror.topics.config_exclude,
+            )
+            .await;
+        if is_tiered(&in_force) || is_tiered(&missing) {
+            tiered.insert(name);
+        }
+    }
+    tiered
 }
 
 /// The configs of `names` at the source, and those of their existing copies.

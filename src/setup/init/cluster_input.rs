@@ -7,6 +7,7 @@ use std::time::Duration;
 use truemirror_config::Security;
 use truemirror_domain::address::{Address, BadAddress};
 use truemirror_kafka::admin::acls::has_no_authorizer;
+use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_takeover::probes::{Support, probe_brokers};
@@ -62,6 +63,7 @@ pub(super) async fn detect(
                     protocol: security.protocol(),
                     principal: security.principal(),
                     may_have_authorizer: probe.may_have_authorizer,
+                    has_tiered_storage: probe.has_tiered_storage,
                     takeover_support: probe.takeover_support,
                     takeover: None,
                 };
@@ -86,6 +88,7 @@ pub(super) async fn detect(
 struct Probe {
     metadata: Arc<Metadata>,
     may_have_authorizer: bool,
+    has_tiered_storage: bool,
     takeover_support: Support,
 }
 
@@ -106,6 +109,7 @@ async fn probe(
         Ok(metadata) => Ok(Probe {
             metadata,
             may_have_authorizer: !lacks_authorizer(&cluster).await,
+            has_tiered_storage: TieredStorage::of(&cluster).is_enabled().await == Some(true),
             takeover_support: probe_brokers(&cluster, REQUEST_TIMEOUT).await,
         }),
         Err(error) => Err(error),

@@ -27,6 +27,8 @@ pub(super) struct Detected {
     pub(super) principal: String,
     /// The cluster has an authorizer, or does not say that it has none.
     pub(super) may_have_authorizer: bool,
+    /// False also if the brokers do not show their configs.
+    pub(super) has_tiered_storage: bool,
     pub(super) takeover_support: Support,
     /// `None` if truemirror works without the controllers of this cluster.
     pub(super) takeover: Option<TakeoverKeys>,

@@ -1,7 +1,9 @@
 //! Completes a request: looks at the clusters, and asks the operator for all that is still open.
 //! Must not write the configuration.
 
+use truemirror_config::CONFIG_EXCLUDE;
 use truemirror_config::is_topic_name;
+use truemirror_domain::topics::tiering::TIERING_PATTERNS;
 use truemirror_terminal::selection::{Selection, literal, topic_list};
 use truemirror_terminal::stdin::StdinError;
 
@@ -165,6 +167,17 @@ pub(super) fn draft(
         copies_acls: args.copy_acls || (args.migration && both_have_acls),
         ..mirror.settings.clone()
     };
+
+    if settings.config_exclude.is_empty()
+        && source.has_tiered_storage
+        && destination.has_tiered_storage
+    {
+        let excluded = CONFIG_EXCLUDE
+            .iter()
+            .filter(|pattern| !TIERING_PATTERNS.contains(pattern));
+        settings.config_exclude = excluded.map(ToString::to_string).collect();
+        print("Both clusters have tiered storage, so tiered topics get tiered copies.\n")?;
+    }
 
     if let Some(prompt) = prompt
         && !settings.copies_acls

@@ -266,6 +266,7 @@ mod tests {
             topics: topics.collect(),
         };
         Detected {
+            has_tiered_storage: false,
             name: ClusterName {
                 side: Side::Source,
                 chosen: Some(host.to_owned()),

@@ -38,6 +38,7 @@ use truemirror_domain::topics::desired::{
 };
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
     ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective,
     is_retriable_admin_error, topic_configs,
@@ -449,13 +450,15 @@ impl ConfigCopy {
         let mut at_destination = self.readable(Side::Destination, at_destination?, due);
         upstream.catch_up(&self.context.source).await;
 
+        let storage = TieredStorage::of(&self.context.destination);
         for (topic, before) in names.iter().zip(restored_before) {
             if let Some(original) = at_source.remove(topic)
                 && let Some(copy) = at_destination.remove(topic)
                 && let Some(held_topic) = held.get(topic)
             {
                 let original = SourceTopic::new(original, &[before, restored(topic)].concat());
-                self.compare(topic, &original, &copy, held_topic, due);
+                self.compare(topic, &original, &copy, held_topic, &storage, due)
+                    .await;
             }
         }
         Ok(())
@@ -517,12 +520,13 @@ impl ConfigCopy {
         readable
     }
 
-    fn compare(
+    async fn compare(
         &mut self,
         topic: &Arc<str>,
         original: &SourceTopic,
         copy: &Configs,
         held_topic: &HeldTopic,
+        storage: &TieredStorage,
         due: &mut DueChanges,
     ) {
         let difference = |key: &str, detail| {
@@ -540,6 +544,10 @@ impl ConfigCopy {
         let is_held_anew = is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
             || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
 
+        let tiering = storage
+            .missing_configs(&source, &destination.effective, &self.exclude)
+            .await;
+
         let source = own_configs(&original.to_be_copied(copy));
         let destination = own_configs(copy);
 
@@ -552,7 +560,8 @@ impl ConfigCopy {
 
         let copied =
             |key: &str| is_copied(key, &exclude) && !is_reserved(&held_topic.restored, key);
-        let differ = differences(&source, &destination, &held, copied);
+        let mut differ = differences(&source, &destination, &held, copied);
+        differ.extend(tiering.into_iter().map(|(key, value)| (key, Some(value))));
         for (key, value) in &differ {
             let detail = format!("{topic} needs {}", in_words(key, value.as_deref()));
             due.differences.push(difference(key, detail));

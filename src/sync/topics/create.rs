@@ -15,6 +15,7 @@ use truemirror_domain::topics::desired::{
 use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::replication::replication_factor_of;
+use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{AdminError, NewTopic, create_partitions, create_topic, effective};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
@@ -150,6 +151,16 @@ pub(super) async fn create(
         restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
         new.configs.push((key, value));
     }
+
+    let tiering = TieredStorage::of(&context.destination)
+        .missing_configs(
+            &source,
+            &effective(&defaults),
+            &context.settings.config_exclude,
+        )
+        .await;
+    new.configs.retain(|(key, _)| !tiering.contains_key(key));
+    new.configs.extend(tiering);
 
     let remembered = TopicValue {
         source_topic_id,

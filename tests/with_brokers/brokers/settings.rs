@@ -15,7 +15,6 @@ mod long {
     use crate::security::connections::cluster;
     use crate::support::daemon::{Daemon, config};
     use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
-    use crate::support::nodes::default_version;
     use crate::support::operate::{check, offline};
     use crate::support::pairs::proxied_pair;
     use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
@@ -24,6 +23,7 @@ mod long {
     use crate::support::security::{Identity, PASSWORD, secret_file, with_sasl, with_tls};
     use crate::support::status::{partition, reason, wait_failed, wait_mirrored};
     use crate::support::steps::{arrives, end_of, produce, start};
+    use crate::support::tiered::{tiered_broker, wait_uploaded};
     use crate::support::{HANG, poll_until};
 
     /// An independent client and `verify` both find the copy equal.
@@ -42,34 +42,8 @@ mod long {
     async fn late_reads_of_tiered_storage_lose_no_record() {
         let (_, destination) = shared_pair().await;
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().display();
-        let version = default_version();
-        let maven = tokio::process::Command::new("mvn")
-            .args(["-q", "-B", "dependency:copy"])
-            .arg(format!(
-                "-Dartifact=org.apache.kafka:kafka-storage:{version}:jar:test-fixtures"
-            ))
-            .arg(format!("-DoutputDirectory={path}"))
-            .output();
-        let maven = tokio::time::timeout(HANG, maven).await.unwrap().unwrap();
-        assert!(maven.status.success(), "{maven:?}");
-        let class = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
-        let options = ClusterOptions::new("tiered")
-            .with("remote.log.storage.system.enable", "true")
-            .with("remote.log.storage.manager.class.name", class)
-            .with(
-                "remote.log.storage.manager.class.path",
-                &format!("{path}/*"),
-            )
-            .with("rsm.config.dir", &path.to_string())
-            .with("remote.log.metadata.manager.listener.name", "INTERNAL")
-            .with(
-                "rlmm.config.remote.log.metadata.topic.replication.factor",
-                "1",
-            )
-            .with("rlmm.config.remote.log.metadata.topic.num.partitions", "1")
-            .with("remote.log.manager.task.interval.ms", "500")
-            .with("remote.fetch.max.wait.ms", "1");
+        let options =
+            tiered_broker("tiered", directory.path()).with("remote.fetch.max.wait.ms", "1");
         let source = &KafkaCluster::start(options).await;
         let topic = unique("tiered");
         let configs = [
@@ -84,17 +58,7 @@ mod long {
         producer
             .produce(&topic, 0, &Vec::from_iter((0..12_000).map(record)))
             .await;
-        let log = source.broker_log_dir(1).join(format!("{topic}-0"));
-        poll_until("the segments are remote", async || {
-            let files = std::fs::read_dir(&log).unwrap().flatten();
-            let local = files
-                .filter(|file| file.path().extension().is_some_and(|end| end == "log"))
-                .count();
-            (local <= 2)
-                .then_some(())
-                .ok_or_else(|| format!("{local} are local"))
-        })
-        .await;
+        wait_uploaded(source, &topic).await;
 
         let mut daemon = start(source, destination, &[&topic]);
         let has_asked = |status: &_| {

@@ -2,5 +2,6 @@
 
 pub(crate) mod quotas;
 mod retention;
+mod tiered;
 pub(crate) mod topic_configs;
 mod topics;

@@ -33,7 +33,8 @@ pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
     !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
 }
 
-/// True for configs that depend on the source cluster or on tiered storage.
+/// True for configs that depend on the source cluster, and for those of tiered storage, which have
+/// rules of their own.
 pub fn never_copied(key: &str) -> bool {
     key.starts_with("local.retention.")
         || key.starts_with("remote.")

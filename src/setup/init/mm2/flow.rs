@@ -15,11 +15,9 @@ const TOPICS_EXCLUDE: &str = r".*\.replica";
 const GROUPS_EXCLUDE: &str = "console-consumer-.*, connect-.*, __.*";
 
 /// Configs that cannot work at another cluster, whatever `config.properties.exclude` says.
-const NEVER_COPIED: [&str; 4] = [
+const NEVER_COPIED: [&str; 2] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
-    "remote.*",
-    "local.retention.*",
 ];
 
 /// truemirror's own interval, which also applies to leaders. A longer one is not taken.

@@ -1,52 +1,14 @@
 //! Topics with tiered storage: truemirror cuts a log only behind its last uploaded offset.
 
-use std::path::PathBuf;
-use std::process::Command;
-
 use super::*;
 use crate::support::ends::ends;
 use crate::support::status::{wait_failed, wait_mirrored};
-
-/// The jar with Kafka's own tiered storage in a local directory.
-fn storage_plugin(version: &str) -> PathBuf {
-    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
-    let jar = directory.join(format!("kafka-storage-{version}-test-fixtures.jar"));
-    if !jar.exists() {
-        let mut maven = Command::new("mvn");
-        maven.args(["-q", "-B", "dependency:copy"]);
-        maven.arg(format!(
-            "-Dartifact=org.apache.kafka:kafka-storage:{version}:jar:test-fixtures"
-        ));
-        maven.arg(format!("-DoutputDirectory={}", directory.display()));
-        assert!(maven.status().unwrap().success());
-    }
-    jar
-}
+use crate::support::tiered::tiered_broker;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_records_behind_the_last_upload_are_removed() {
-    const VERSION: &str = "4.4.0";
     let remote = tempfile::tempdir().unwrap();
-    let options = KafkaOptions::version("takeover-tiered", VERSION)
-        .with("remote.log.storage.system.enable", "true")
-        .with(
-            "remote.log.storage.manager.class.name",
-            "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
-        )
-        .with(
-            "remote.log.storage.manager.class.path",
-            storage_plugin(VERSION).to_str().unwrap(),
-        )
-        .with("rsm.config.dir", remote.path().to_str().unwrap())
-        .with("remote.log.metadata.manager.listener.name", "CLIENT")
-        .with(
-            "rlmm.config.remote.log.metadata.topic.replication.factor",
-            "1",
-        )
-        .with("rlmm.config.remote.log.metadata.topic.num.partitions", "1")
-        .with("remote.log.manager.task.interval.ms", "500")
-        .with("log.initial.task.delay.ms", "500")
-        .with("log.retention.check.interval.ms", "500");
+    let options = tiered_broker("takeover-tiered", remote.path());
     let brokers = &KafkaCluster::start(options).await;
     let (source, _) = shared_pair().await;
     let uploaded = unique("cut-uploaded");

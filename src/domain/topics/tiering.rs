@@ -1,0 +1,106 @@
+//! The configs that give a tiered topic a tiered copy (KIP-405). Must not ask whether the destination
+//! has tiered storage.
+//!
+//! Tiering is only ever turned on, because turning it off deletes the uploaded records of the copy.
+
+use std::sync::Arc;
+
+use super::desired::{SourceConfigs, Values};
+use crate::takeover::Tiering;
+
+pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+
+/// The patterns of `config_exclude` that leave tiering to the destination.
+pub const TIERING_PATTERNS: [&str; 2] = ["remote.*", "local.retention.*"];
+
+const KEYS_THAT_END_TIERING: [&str; 2] =
+    ["remote.log.copy.disable", "remote.log.delete.on.disable"];
+
+pub fn is_tiered(effective: &Values) -> bool {
+    matches!(
+        Tiering::of(effective),
+        Tiering::Uploading | Tiering::ReadOnly
+    )
+}
+
+/// The configs to set on a copy with these effective values. A default of the source's brokers counts
+/// too, if the copy is known to have another value.
+pub fn missing_tiering(
+    source: &SourceConfigs,
+    copy: &Values,
+    config_exclude: impl Fn(&str) -> bool,
+) -> Values {
+    let stays_local = config_exclude(REMOTE_STORAGE_ENABLE) && !is_tiered(copy);
+    if !is_tiered(&source.effective) || stays_local {
+        return Values::new();
+    }
+
+    let is_copied = |key: &str| {
+        (key.starts_with("remote.") || key.starts_with("local.retention."))
+            && !KEYS_THAT_END_TIERING.contains(&key)
+            && !config_exclude(key)
+    };
+    let differs = |key: &Arc<str>, value: &Arc<str>| match copy.get(key) {
+        Some(current) => current != value,
+        None => source.own.contains_key(key),
+    };
+
+    let mut missing = source.effective.clone();
+    missing.retain(|key, value| is_copied(key) && differs(key, value));
+    missing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn values(text: &str) -> Values {
+        let text = text
+            .replace("tiered", REMOTE_STORAGE_ENABLE)
+            .replace("local", "local.retention.ms");
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect()
+    }
+
+    #[test]
+    fn tiering_is_turned_on_and_never_off() {
+        for (source, copy, excluded, expected) in [
+            (
+                "tiered=true local=5 segment.ms=1",
+                "",
+                "",
+                "tiered=true local=5",
+            ),
+            ("tiered=true local=5", "tiered=true local=9", "", "local=5"),
+            (
+                "tiered=true local=5",
+                "",
+                "local.retention.ms",
+                "tiered=true",
+            ),
+            ("tiered=true local=5", "", REMOTE_STORAGE_ENABLE, ""),
+            (
+                "tiered=true remote.log.copy.disable=true",
+                "",
+                "",
+                "tiered=true",
+            ),
+            (
+                "tiered=true remote.log.delete.on.disable=true",
+                "tiered=true",
+                "",
+                "",
+            ),
+            ("tiered=false local=5", "tiered=true local=9", "", ""),
+        ] {
+            let configs = SourceConfigs {
+                own: values(source),
+                effective: values(source),
+            };
+            let missing = missing_tiering(&configs, &values(copy), |key| key == excluded);
+            assert_eq!(missing, values(expected), "{source} to {copy}");
+        }
+    }
+}

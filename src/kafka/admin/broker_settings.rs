@@ -1,0 +1,14 @@
+//! Reads settings that all brokers of a cluster share, from one of them. Must not judge them.
+
+use super::{Configs, describe_broker_configs};
+use crate::cluster::{Cluster, Lane};
+
+/// `None` if the broker is unreachable, or if DescribeConfigs on the cluster is denied.
+#[truemirror_host::boxed]
+pub async fn broker_settings(cluster: &Cluster) -> Option<Configs> {
+    let broker = *cluster.leaders().brokers.keys().next()?;
+    let connection = cluster.broker(broker, Lane::Control).await.ok()?;
+    describe_broker_configs(&connection, broker, cluster.options().request_timeout)
+        .await
+        .ok()
+}

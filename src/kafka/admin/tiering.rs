@@ -1,0 +1,50 @@
+//! Finds out whether a cluster has tiered storage. Must not change a topic.
+
+use tokio::sync::OnceCell;
+use truemirror_config::NamePatterns;
+use truemirror_domain::topics::desired::{SourceConfigs, Values};
+use truemirror_domain::topics::tiering::{is_tiered, missing_tiering};
+
+use super::broker_settings::broker_settings;
+use crate::cluster::Cluster;
+
+/// The tiered storage of a cluster. It asks a broker at most once, and only for a tiered topic.
+pub struct TieredStorage {
+    cluster: Cluster,
+    is_enabled: OnceCell<Option<bool>>,
+}
+
+impl TieredStorage {
+    pub fn of(cluster: &Cluster) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            is_enabled: OnceCell::new(),
+        }
+    }
+
+    /// `None` if the brokers do not show their configs.
+    pub async fn is_enabled(&self) -> Option<bool> {
+        let ask = async || {
+            let settings = broker_settings(&self.cluster).await?;
+            let setting = settings.get("remote.log.storage.system.enable");
+            Some(setting.is_some_and(|setting| setting.value.as_deref() == Some("true")))
+        };
+        *self.is_enabled.get_or_init(ask).await
+    }
+
+    /// The configs that a `copy` on this cluster needs to be tiered like its source. If the cluster
+    /// may have tiered storage, they are tried, and a refusal is reported like any other.
+    #[truemirror_host::boxed]
+    pub async fn missing_configs(
+        &self,
+        source: &SourceConfigs,
+        copy: &Values,
+        config_exclude: &NamePatterns,
+    ) -> Values {
+        let mut missing = missing_tiering(source, copy, |key| config_exclude.matches(key));
+        if !missing.is_empty() && !is_tiered(copy) && self.is_enabled().await == Some(false) {
+            missing.clear();
+        }
+        missing
+    }
+}

@@ -1,0 +1,67 @@
+//! Says whether the copies of tiered topics are tiered, and what that costs. Must not change a topic.
+
+use truemirror_domain::topics::tiering::{TIERING_PATTERNS, is_tiered};
+use truemirror_kafka::admin::tiering::TieredStorage;
+
+use super::cause::RowCause;
+use super::report::{CheckReport, some};
+use crate::survey::Pair;
+use crate::survey::topics::{MirrorTopics, TopicPlan};
+
+const CHECK: &str = "tiered storage";
+
+pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
+    let label = pair.mirror.name.as_str();
+    let storage = TieredStorage::of(&pair.destination.cluster);
+
+    let mut tiered_copies = Vec::new();
+    for (name, topic) in planned {
+        let (TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. }) = &topic.plan
+        else {
+            continue;
+        };
+
+        if topic.has_tiered_copy() {
+            tiered_copies.push(name);
+        } else if is_tiered(&source.effective) {
+            let found = format!("{name} has remote.storage.enable=true; the copy is not tiered");
+            let remedy = remedy(pair, storage.is_enabled().await);
+            report.warn(
+                CHECK,
+                label,
+                RowCause::TieredStorage.at_topic(name, found),
+                remedy,
+            );
+        }
+    }
+    if tiered_copies.is_empty() {
+        return;
+    }
+
+    let found = format!(
+        "these copies are tiered, so a takeover cannot fill them, and cannot truncate uploaded \
+         records: {}",
+        some(&tiered_copies)
+    );
+    if pair.config.destination.takeover.is_some() {
+        let remedy = "plan the time for fillers, and use on_divergence = \"recreate\" for a repair";
+        report.warn(CHECK, label, found, remedy);
+    } else {
+        report.ok(CHECK, label, found);
+    }
+}
+
+fn remedy(pair: &Pair<'_>, has_tiered_storage: Option<bool>) -> String {
+    let destination = pair.destination.name();
+    let disks = format!("plan the disks of {destination} for the whole topic");
+    if has_tiered_storage == Some(false) {
+        return disks;
+    }
+
+    let excluded = pair.mirror.topics.config_exclude.texts();
+    let others = Vec::from_iter(excluded.filter(|pattern| !TIERING_PATTERNS.contains(pattern)));
+    format!(
+        "{disks}, or use its tiered storage. A takeover cannot fill a tiered copy. In \
+         [mirror.topics], exclude no remote.* or local.retention.* key:\nconfig_exclude = {others:?}"
+    )
+}
