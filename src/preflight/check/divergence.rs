@@ -1,10 +1,11 @@
-//! Checks the rights that `on_divergence` needs once an existing topic differs from its source.
-//! Must not compare logs.
+//! Checks the rights and settings that `on_divergence` needs once an existing topic differs from
+//! its source. Must not compare logs.
 
 use std::sync::Arc;
 
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
+use truemirror_kafka::admin::broker_settings::broker_settings;
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::may_create;
@@ -24,10 +25,28 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     };
 
     if policy.on_divergence == OnDivergence::Recreate {
+        check_deletion(pair, report).await;
         check_recreation(&connection, pair, planned, report).await;
     }
     if policy.on_divergence != OnDivergence::Fail && policy.rescue {
         check_rescue_topics(&connection, pair, planned, report).await;
+    }
+}
+
+/// Another row says if the brokers do not show their configs.
+async fn check_deletion(pair: &Pair<'_>, report: &mut CheckReport) {
+    let settings = broker_settings(&pair.destination.cluster)
+        .await
+        .unwrap_or_default();
+    let setting = settings.get("delete.topic.enable");
+    if setting.is_some_and(|setting| setting.value.as_deref() == Some("false")) {
+        let found = format!(
+            "{} has delete.topic.enable=false, so truemirror could not recreate a topic that differs",
+            pair.destination.name()
+        );
+        let remedy =
+            "set it to true, or set mirror.policy.on_divergence to \"truncate\" or \"fail\"";
+        report.fail(WHAT, &pair.mirror.name, found, remedy);
     }
 }
 

@@ -24,7 +24,6 @@ mod long {
     use crate::support::status::{partition, reason, wait_failed, wait_mirrored};
     use crate::support::steps::{arrives, end_of, produce, start};
     use crate::support::tiered::{tiered_broker, wait_uploaded};
-    use crate::support::{HANG, poll_until};
 
     /// An independent client and `verify` both find the copy equal.
     async fn assert_copied(
@@ -36,6 +35,34 @@ mod long {
         arrives(source, destination, &[topic]).await;
         let (code, printed) = offline("verify", &daemon.config_file(), &[]).await;
         assert_eq!(code, Some(0), "{printed}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn check_names_brokers_that_forbid_the_deletion_of_a_repair() {
+        let (source, _) = shared_pair().await;
+        let options = ClusterOptions::new("no-deletion").with("delete.topic.enable", "false");
+        let destination = KafkaCluster::start(options).await;
+        let topic = unique("undeletable");
+        source.create_topic(&topic, 1, 1, &[]).await;
+
+        let file = destination.directory().join("truemirror.toml");
+        for (policy, exit_code) in [("fail", 0), ("recreate", 1)] {
+            let policy = format!("[mirror.policy]\non_divergence = '{policy}'");
+            let text = config(
+                &source.bootstrap(),
+                &destination.bootstrap(),
+                &[&topic],
+                &policy,
+            );
+            std::fs::write(&file, text).unwrap();
+
+            let (code, printed) = check(&file, &[]).await;
+            assert_eq!(code, Some(exit_code), "{printed}");
+            assert_eq!(
+                printed.contains("delete.topic.enable=false"),
+                exit_code == 1
+            );
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]
