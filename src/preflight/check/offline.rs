@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use truemirror_config::Config;
-use truemirror_kafka::network::login::local_faults::local_faults;
+use truemirror_config::{Config, Sasl};
+use truemirror_kafka::network::login::local_faults::{enctypes_fault, local_faults};
 use truemirror_security::{FileError, TlsServer, read_secret};
 
 use super::named_files::clients;
@@ -27,6 +27,15 @@ pub fn check_offline(config: &Config, file: &Path) -> Findings {
         }
         for fault in faults {
             report.fail(client.table, client.label, fault.to_string(), REMEDY);
+        }
+
+        // Only a warning, because the service can have another KRB5_CONFIG than this command.
+        if let Some(Sasl::Kerberos(login)) = &client.security.sasl
+            && let Some(fault) = enctypes_fault(login)
+        {
+            let remedy =
+                "no login works with this file: change it, or name another one in KRB5_CONFIG";
+            report.warn(client.table, client.label, fault, remedy);
         }
     }
 

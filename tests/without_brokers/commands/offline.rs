@@ -24,6 +24,8 @@ fn assert_checked(dir: &Path, tables: &str, site: &str, code: i32, part: &str) {
     let output = Command::new(env!("CARGO_BIN_EXE_truemirror"))
         .args(["check", "--offline", "--config", "t.toml"])
         .env("TRUEMIRROR_SITE", site)
+        .env("KRB5_CONFIG", "krb5.conf")
+        .env_remove("MAINPID")
         .current_dir(dir)
         .output()
         .unwrap();
@@ -83,6 +85,43 @@ fn a_wrong_file_is_named_and_exits_with_78() {
         format!("{oauth}\noauth_token_command = ['false']"),
     ] {
         assert_checked(dir.path(), &tables, "", 0, "0 WARN, 0 FAIL");
+    }
+}
+
+#[test]
+fn encryption_types_that_leave_no_login_are_named() {
+    // Version 2 of the format, with one key of the type aes128-cts for u@R.
+    let entry = [
+        b"\0\x01\0\x01R\0\x01u\0\0\0\x01\0\0\0\0\x01\0\x11\0\x10".as_slice(),
+        &[7; 16],
+    ]
+    .concat();
+    let keytab = [vec![5, 2, 0, 0, 0, entry.len().try_into().unwrap()], entry].concat();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("keytab"), keytab).unwrap();
+    let tables = format!(
+        "{SOURCE}\nprotocol = 'SASL_PLAINTEXT'\nsasl_mechanism = 'GSSAPI'\n\
+         kerberos_principal = 'u@R'\nkerberos_keytab_file = 'keytab'\nkerberos_kdcs = 'SERVER'"
+    );
+
+    for (line, part) in [
+        (
+            "permitted_enctypes = des3-cbc-sha1",
+            "permitted_enctypes in",
+        ),
+        (
+            "default_tkt_enctypes = aes256-sha2",
+            "default_tkt_enctypes in",
+        ),
+        ("default_tgs_enctypes = rc4", "default_tgs_enctypes in"),
+        ("default_tgs_enctypes = aes256-sha2", "0 WARN"),
+    ] {
+        fs::write(
+            dir.path().join("krb5.conf"),
+            format!("[libdefaults]\n{line}"),
+        )
+        .unwrap();
+        assert_checked(dir.path(), &tables, "", 0, part);
     }
 }
 

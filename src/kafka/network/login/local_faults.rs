@@ -9,6 +9,8 @@ use std::sync::Arc;
 use truemirror_config::{ClientTls, KerberosLogin, Sasl, SecretSource, Security, TokenOrigin};
 use truemirror_security::{FileError, TlsClient, client_files, read_secret};
 
+pub use super::kerberos::enctypes_fault;
+
 /// The bits of a mode that let the owner, the group or others run a file.
 const EXECUTABLE: u32 = 0o111;
 

@@ -3,6 +3,7 @@
 
 use truemirror_config::{Keytab, read_limited};
 
+use super::enctypes::{Enctypes, KdcRequest};
 use super::key::{Key, KeyType};
 use super::keytab::{self, Account};
 use super::krb5_conf::Krb5Conf;
@@ -83,21 +84,51 @@ impl Credentials {
         realms
     }
 
-    /// The types that a request offers, with those of the keytab first. The others can still be the
-    /// type of a session key.
-    pub(super) fn key_types(&self) -> [KeyType; 4] {
+    /// The types that a request offers, the preferred one first. The error says that `krb5.conf`
+    /// leaves none.
+    pub(super) fn key_types(&self, request: KdcRequest) -> Result<Vec<KeyType>, String> {
+        // The keytab has its newest keys first. A type without a key can still be that of a session
+        // key.
         let keys = &self.account.keys;
-        let place = |kind: &KeyType| keys.iter().position(|key| key.kind == *kind);
+        let place = |kind: &KeyType| {
+            keys.iter()
+                .position(|key| key.kind == *kind)
+                .unwrap_or(keys.len())
+        };
+        let mut usable = KeyType::ALL.to_vec();
+        usable.sort_by_key(place);
 
-        let mut kinds = KeyType::ALL;
-        kinds.sort_by_key(|kind| place(kind).unwrap_or(keys.len()));
-        kinds
+        let Some(Enctypes { key, mut types }) = Enctypes::of(&self.conf, request) else {
+            return Ok(usable);
+        };
+
+        if request == KdcRequest::Initial {
+            types.sort_by_key(place);
+            usable.retain(|kind| self.key_of(*kind).is_some());
+        }
+        if types.iter().any(|kind| usable.contains(kind)) {
+            return Ok(types);
+        }
+
+        Err(format!(
+            "{key} in {} allows no encryption type that truemirror can use with {}: allow {}",
+            self.conf.paths,
+            self.settings.file.display(),
+            Vec::from_iter(usable.into_iter().map(KeyType::name)).join(" or ")
+        ))
     }
 
-    /// Our best key among the types that the KDC has named, or among all if it has named none.
+    fn key_of(&self, kind: KeyType) -> Option<&Key> {
+        self.account.keys.iter().find(|key| key.kind == kind)
+    }
+
+    /// Our best allowed key among the types that the KDC has named, or among all if it has named
+    /// none.
     pub(super) fn key_among(&self, named: &[KeyType]) -> Result<&Key, String> {
-        let mut keys = self.account.keys.iter();
-        let key = keys.find(|key| named.is_empty() || named.contains(&key.kind));
+        let offered = self.key_types(KdcRequest::Initial)?.into_iter();
+        let key = offered
+            .filter(|kind| named.is_empty() || named.contains(kind))
+            .find_map(|kind| self.key_of(kind));
 
         key.ok_or_else(|| {
             let names: Vec<_> = named.iter().map(|kind| kind.name()).collect();

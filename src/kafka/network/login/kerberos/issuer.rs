@@ -10,6 +10,7 @@ use truemirror_config::Keytab;
 use truemirror_host::wall_clock;
 
 use super::credentials::Credentials;
+use super::enctypes::KdcRequest;
 use super::kdc::{Answer, Kdcs, is_same_kdc};
 use super::kept_ticket::{KeptTicket, NoTicket};
 use super::messages::{self, Lookup, MessageError, Terms, Ticket, TicketRequest};
@@ -141,7 +142,8 @@ impl Search<'_> {
         let explain = |error| explain(error, &messages::granting_service(realm), realm);
 
         // Trying one key after the other could lock the account, so the KDC names the type.
-        let question = messages::key_type_question(name, realm, &self.terms()).map_err(explain)?;
+        let question = messages::key_type_question(name, realm, &self.terms(KdcRequest::Initial)?)
+            .map_err(explain)?;
         let answer = self.ask(kdcs, &question).await?;
         let named = messages::named_key_types(&answer.bytes);
         let key = match self.credentials.key_among(&named) {
@@ -149,7 +151,8 @@ impl Search<'_> {
             Err(why) => return Ok((answer.kdc, Err(NoTicket::Other(why)))),
         };
 
-        let request = TicketRequest::initial(name, realm, key, self.terms()).map_err(explain)?;
+        let request = TicketRequest::initial(name, realm, key, self.terms(KdcRequest::Initial)?)
+            .map_err(explain)?;
         let answer = self.ask(kdcs, &request.bytes).await?;
         Ok((answer.kdc, request.ticket(&answer.bytes).map_err(explain)))
     }
@@ -198,8 +201,14 @@ impl Search<'_> {
 
         // The exact name comes first, because old KDCs refuse the request for a referral.
         let request = |lookup| {
-            TicketRequest::for_service(service, realm, lookup, granting, &self.terms())
-                .map_err(explain)
+            TicketRequest::for_service(
+                service,
+                realm,
+                lookup,
+                granting,
+                &self.terms(KdcRequest::Service)?,
+            )
+            .map_err(explain)
         };
         let exact = request(Lookup::Exact)?;
         let answer = self.ask(&kdcs, &exact.bytes).await?;
@@ -230,12 +239,15 @@ impl Search<'_> {
         answer.map_err(NoTicket::KdcsSilent)
     }
 
-    fn terms(&self) -> Terms {
-        Terms {
-            key_types: self.credentials.key_types().to_vec(),
+    fn terms(&self, request: KdcRequest) -> Result<Terms, NoTicket> {
+        Ok(Terms {
+            key_types: self
+                .credentials
+                .key_types(request)
+                .map_err(NoTicket::Other)?,
             now: wall_clock(),
             // 31 bits are the same number for a KDC that reads them with a sign.
             nonce: rand::random::<u32>() >> 1,
-        }
+        })
     }
 }

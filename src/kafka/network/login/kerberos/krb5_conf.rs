@@ -28,6 +28,15 @@ struct Setting {
     value: String,
 }
 
+impl Setting {
+    fn words(&self) -> impl Iterator<Item = &str> {
+        let words = self.value.split([' ', '\t', ',', '"', '\'']);
+        words
+            .take_while(|word| !word.starts_with(['#', ';', '}']))
+            .filter(|word| !word.is_empty())
+    }
+}
+
 impl Krb5Conf {
     /// Blocks while the file system does.
     pub(super) fn of_process() -> Self {
@@ -88,13 +97,16 @@ impl Krb5Conf {
     /// All values of a key, in the order of the files. Java takes several on one line.
     fn values(&self, names: &[&str]) -> Vec<&str> {
         let settings = self.settings.iter().filter(|one| one.names == names);
-        settings
-            .flat_map(|setting| {
-                let words = setting.value.split([' ', '\t', ',', '"', '\'']);
-                words.take_while(|word| !word.starts_with(['#', ';', '}']))
-            })
-            .filter(|word| !word.is_empty())
-            .collect()
+        settings.flat_map(Setting::words).collect()
+    }
+
+    /// The words of a key of `[libdefaults]`. Only its first line counts.
+    pub(super) fn default_list(&self, key: &str) -> Option<Vec<&str>> {
+        let first = self
+            .settings
+            .iter()
+            .find(|one| one.names == ["libdefaults", key])?;
+        Some(first.words().collect())
     }
 
     fn addresses(&self, realm: &str, key: &str) -> Vec<String> {
@@ -217,10 +229,12 @@ impl<'t> Place<'t> {
 mod tests {
     use super::*;
 
-    fn conf(text: &[u8]) -> Krb5Conf {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), text).unwrap();
-        Krb5Conf::read(file.path().to_str().unwrap())
+    impl Krb5Conf {
+        pub(in super::super) fn of_text(text: &[u8]) -> Self {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), text).unwrap();
+            Self::read(file.path().to_str().unwrap())
+        }
     }
 
     #[test]
@@ -234,7 +248,11 @@ mod tests {
             "B = {\nx = %{uid}\nkdc = b:88, c\n}\n[appdefaults]\nB = {\nkdc = x\n}",
         ] {
             let text = [b"# Z\xfcrich\n[realms]\n", realms.as_bytes()].concat();
-            assert_eq!(conf(&text).kdcs("B"), ["b:88", "c"], "{realms}");
+            assert_eq!(
+                Krb5Conf::of_text(&text).kdcs("B"),
+                ["b:88", "c"],
+                "{realms}"
+            );
         }
     }
 
@@ -248,7 +266,7 @@ mod tests {
         }
 
         let text = format!("includedir {at}\ninclude {at}/gone\ninclude {at}/by.name");
-        let conf = conf(text.as_bytes());
+        let conf = Krb5Conf::of_text(text.as_bytes());
         assert_eq!(conf.kdcs("R"), ["a", "b.conf", "by.name"]);
         assert_eq!(conf.unread.len(), 1);
         assert!(conf.unread[0].starts_with(&format!("{at}/gone cannot be read")));
@@ -256,7 +274,8 @@ mod tests {
 
     #[test]
     fn the_longest_match_gives_the_realm_of_a_host() {
-        let conf = conf(b"[domain_realm]\nexample = A\n.eu.example = B\none.eu.example = C");
+        let conf =
+            Krb5Conf::of_text(b"[domain_realm]\nexample = A\n.eu.example = B\none.eu.example = C");
         for (host, realm) in [
             ("one.eu.example", Some("C")),
             ("two.eu.example", Some("B")),

@@ -95,7 +95,9 @@ impl MessageError {
                 "a policy of the KDC forbids a ticket for {service}: the KDC's log has the rule"
             ),
             KEY_TYPE_UNSUPPORTED => {
-                "the KDC has no AES key for this principal or for the brokers".to_owned()
+                "the KDC has no AES key for this principal or for the brokers, among the \
+                 encryption types that krb5.conf allows"
+                    .to_owned()
             }
             CLIENT_REVOKED | KEY_EXPIRED => {
                 "the KDC has locked this principal, or its key has expired".to_owned()

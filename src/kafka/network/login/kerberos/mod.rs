@@ -3,6 +3,7 @@
 
 mod aes_sha2;
 mod credentials;
+mod enctypes;
 mod issuer;
 mod kdc;
 mod kept_ticket;
@@ -26,6 +27,7 @@ use truemirror_host::wall_clock;
 use truemirror_wire::api::sasl::SaslAuthenticateResponse;
 
 use self::credentials::Credentials;
+use self::enctypes::KdcRequest;
 use self::issuer::Issuer;
 use self::kept_ticket::{KeptTicket, NoTicket};
 use self::messages::{MessageError, Ticket};
@@ -99,6 +101,14 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>
 /// does.
 pub(super) fn files_fault(login: &KerberosLogin) -> Option<String> {
     Credentials::read(&login.principal, login.keytab.clone()).err()
+}
+
+/// Says if `krb5.conf` leaves a request no encryption type. Blocks while the file system does.
+pub fn enctypes_fault(login: &KerberosLogin) -> Option<String> {
+    let credentials = Credentials::read(&login.principal, login.keytab.clone()).ok()?;
+    [KdcRequest::Initial, KdcRequest::Service]
+        .into_iter()
+        .find_map(|request| credentials.key_types(request).err())
 }
 
 /// The principal of the broker at this address, without the realm.
