@@ -138,7 +138,7 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
 fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
     let (config, runtime) = prepare(&args.config, site, Some("error"))?;
     if args.offline {
-        return check_offline(&config, args);
+        return check_offline(config, args);
     }
 
     let sites = Sites::load(config, &args.config.config).map_err(bad_config)?;
@@ -151,10 +151,23 @@ fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
     Ok(exit::of_success(!findings.report.failed()))
 }
 
-/// Like `run`, it needs a site, and reads no file of the other site.
-fn check_offline(config: &Config, args: &CheckArgs) -> Result<u8, Reported> {
-    require_site(config).map_err(bad_config)?;
-    let findings = check::check_offline(config, &args.config.config);
+/// With a site, it reads no file of the other site.
+fn check_offline(config: Config, args: &CheckArgs) -> Result<u8, Reported> {
+    // systemd sets this variable for the reload of a service, which cannot run without its site.
+    if std::env::var_os("MAINPID").is_some() {
+        require_site(&config).map_err(bad_config)?;
+    }
+
+    let file = &args.config.config;
+    let other_site = match config.site {
+        Some(_) => None,
+        None => config
+            .load_other_site(file)
+            .transpose()
+            .map_err(bad_config)?,
+    };
+    let sites = Vec::from_iter([config].into_iter().chain(other_site));
+    let findings = check::check_offline(&sites, file);
 
     let text = findings_text(&findings, args);
     if findings.report.failed() {

@@ -114,7 +114,13 @@ impl<'t> Document<'t> {
             Ok(root) => Ok((document, root)),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                let message = format!("not valid TOML: {}", one_line(error.message()));
+                let mut message = format!("not valid TOML: {}", one_line(error.message()));
+                let (line, _) = document.place(at);
+                message.extend(
+                    text.lines()
+                        .nth(line.saturating_sub(1))
+                        .and_then(look_alike_hint),
+                );
                 document.report(at, String::new(), message);
                 Err(ConfigErrors {
                     faults: document.into_errors(),
@@ -140,8 +146,8 @@ impl<'t> Document<'t> {
         let error = ConfigError {
             file: self.file.to_owned(),
             place: Some(self.place(at)),
-            key,
-            message,
+            key: without_middle(key),
+            message: without_middle(message),
         };
         self.faults.borrow_mut().push((at, error));
     }
@@ -637,6 +643,44 @@ fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
         .filter(|(likeness, _)| *likeness >= ALIKE)
         .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, name)| name)
+}
+
+/// Names a character that comes along when a line is copied from a web page or a document.
+fn look_alike_hint(line: &str) -> Option<String> {
+    line.chars().find_map(|character| {
+        let name = match character {
+            '\u{a0}' | '\u{202f}' => "a no-break space",
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => "an invisible character",
+            '\u{2018}'..='\u{201f}' => "a typographic quote",
+            _ if character.is_whitespace() && !character.is_ascii() => "a special space",
+            _ => return None,
+        };
+        Some(format!(
+            "; the line has {name} (U+{:04X}), so type it again",
+            u32::from(character)
+        ))
+    })
+}
+
+/// Shortens a message that quotes a huge value. Its cause and its remedy are at its ends.
+fn without_middle(text: String) -> String {
+    const KEPT_AT_EACH_END: usize = 500;
+
+    let starts = || text.char_indices().map(|(start, _)| start);
+    match starts()
+        .nth(KEPT_AT_EACH_END)
+        .zip(starts().nth_back(KEPT_AT_EACH_END))
+    {
+        Some((first, last)) if first < last => {
+            let (head, tail) = (text.get(..first), text.get(last..));
+            format!(
+                "{}...{}",
+                head.unwrap_or_default(),
+                tail.unwrap_or_default()
+            )
+        }
+        _ => text,
+    }
 }
 
 fn one_line(text: &str) -> String {

@@ -1,4 +1,4 @@
-//! `truemirror check --offline`: tests the configuration of one site and the files that it names.
+//! `truemirror check --offline`: tests the configuration and the files that it names.
 //! Must not use the network, nor open a port: a running process has them.
 
 use std::path::Path;
@@ -15,10 +15,17 @@ use super::{DESTINATION, literals, ports, service_access};
 
 const REMEDY: &str = "correct the table, or the file or variable that it names";
 
-/// `file` is where `config` is from.
-pub fn check_offline(config: &Config, file: &Path) -> Findings {
+/// `file` is where the configurations of the `sites` are from.
+pub fn check_offline(sites: &[Config], file: &Path) -> Findings {
     let mut report = CheckReport::default();
-    check_process(config, Some(file), &mut report);
+    for config in sites {
+        check_site(config, file, &mut report);
+    }
+    Findings::new(report, Vec::new())
+}
+
+fn check_site(config: &Config, file: &Path, report: &mut CheckReport) {
+    check_process(config, Some(file), report);
 
     for client in clients(config) {
         let faults = local_faults(client.security);
@@ -47,7 +54,6 @@ pub fn check_offline(config: &Config, file: &Path) -> Findings {
             REMEDY,
         );
     }
-    Findings::new(report, Vec::new())
 }
 
 /// The rows that `check` has with and without `--offline`.

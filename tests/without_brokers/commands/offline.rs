@@ -51,6 +51,11 @@ fn a_wrong_file_is_named_and_exits_with_78() {
 
     for (tables, part) in [
         ("[limits]\nmemroy = '1MiB'".to_owned(), "memroy"),
+        ("[log]\nlevel =\u{a0}\"info\"".to_owned(), "no-break space"),
+        (
+            format!("[mirror.groups]\ninclude = ['({}']", "x".repeat(200_000)),
+            "x...x",
+        ),
         ("[log]\nlevel = 'a=b=c'".to_owned(), "log.level"),
         ("[http]\ntoken_file = 'gone'".to_owned(), gone),
         (format!("{SOURCE}\n{LOGIN}\npassword_file = 'gone'"), gone),
@@ -126,11 +131,12 @@ fn encryption_types_that_leave_no_login_are_named() {
 }
 
 #[test]
-fn a_pair_needs_its_site_and_only_the_files_of_that_site() {
+fn a_pair_needs_the_files_of_the_named_site_or_else_those_of_both() {
     let dir = tempfile::tempdir().unwrap();
     let tables = "[site.eu]\ndestination.security.properties_file = 'gone'";
 
-    assert_checked(dir.path(), tables, "", 78, "TRUEMIRROR_SITE");
+    assert_checked(dir.path(), tables, "", 78, "gone cannot be read");
+    assert_checked(dir.path(), "[site.eu]", "", 0, "0 FAIL");
     assert_checked(dir.path(), tables, "eu", 78, "gone cannot be read");
     assert_checked(dir.path(), tables, "us", 0, "0 FAIL");
 }
