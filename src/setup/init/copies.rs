@@ -54,7 +54,17 @@ pub(super) async fn report(
         ))?;
         let planned = timeout(COMPARISON_TIMEOUT, plan(config, Some(mirror.name.as_str()))).await;
         match planned {
-            Ok(Ok(planned)) => lines = verdicts(&same_names, &planned.rows),
+            Ok(Ok(planned)) => {
+                let start = format!(
+                    "if applications use them on {source}, start truemirror and run: truemirror start --mirror {}",
+                    mirror.name
+                );
+                lines = verdicts(
+                    &same_names,
+                    &planned.rows,
+                    mirror.pair.as_ref().map(|_| &*start),
+                );
+            }
             Ok(Err(_)) | Err(_) => lines.push(
                 "the comparison takes longer: truemirror plan shows which topics continue"
                     .to_owned(),
@@ -112,8 +122,10 @@ fn report_dropped(
     ))
 }
 
-/// The lines for topics that both clusters have, from the rows of a plan.
-fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
+/// The lines for topics that both clusters have, from the rows of a plan. A pair has a
+/// `start_advice`, which ends with a command that still needs its topics.
+fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<String> {
+    let mut waiting = Vec::new();
     let mut continued = Vec::new();
     let mut others = Vec::new();
 
@@ -128,6 +140,9 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
             Some(row) if row.action == Action::Unknown => {
                 others.push(format!("{topic} could not be compared: {}", row.remark))
             }
+            Some(row) if row.action == Action::Leave && start_advice.is_some() => {
+                waiting.push(topic)
+            }
             Some(row) if row.action == Action::Leave => {
                 others.push(format!("{topic} is {}", row.remark))
             }
@@ -139,6 +154,13 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
     let mut lines = Vec::new();
     if !continued.is_empty() {
         lines.push(format!("can be continued: {}", shortened(&continued)));
+    }
+    if let Some(advice) = start_advice.filter(|_| !waiting.is_empty()) {
+        lines.push(format!(
+            "both clusters have these topics, so the pair does not begin with them by itself: {}",
+            shortened(&waiting)
+        ));
+        lines.push(format!("{advice} --topics {}", waiting.join(",")));
     }
     let more = others.len().saturating_sub(EXPLAINED_TOPICS);
     lines.extend(others.into_iter().take(EXPLAINED_TOPICS));
@@ -209,10 +231,22 @@ mod tests {
             "shifted cannot be continued: why",
             "unread could not be compared: why",
         ];
-        assert_eq!(verdicts(&["equal", "shifted", "unread"], &rows), wanted);
+        assert_eq!(
+            verdicts(&["equal", "shifted", "unread"], &rows, None),
+            wanted
+        );
+
+        let undecided = ["a", "b"].map(|name| row("topic", name, Action::Leave));
+        assert_eq!(
+            verdicts(&["a", "b"], &undecided, Some("run: start")),
+            [
+                "both clusters have these topics, so the pair does not begin with them by itself: a, b",
+                "run: start --topics a,b"
+            ]
+        );
         let silent = [row("destination", "", Action::Unknown)];
         assert_eq!(
-            verdicts(&["equal"], &silent),
+            verdicts(&["equal"], &silent, None),
             ["equal could not be compared: why"]
         );
     }

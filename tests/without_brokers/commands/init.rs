@@ -48,7 +48,7 @@ fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection
             "b->a.enabled = true",
             from,
             1,
-            "add --target with one of a, b",
+            "add --target with one of a, b, or --pair a,b",
         ),
         (
             "c->b.enabled = true",

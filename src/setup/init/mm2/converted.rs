@@ -87,6 +87,11 @@ impl Converted {
 
         let flow = connector.flow();
         for (name, Joined { value, is_disputed }) in keys {
+            if name.contains("->") {
+                notes.warn(&name, "not taken, because only mm2.properties has keys with a flow, and a connector ignores them");
+                continue;
+            }
+
             // source.cluster.KEY and source.KEY are both keys of the source.
             let (side, rest) = name.split_once('.').unwrap_or_default();
             let rest = rest.strip_prefix("cluster.").unwrap_or(rest);
@@ -200,5 +205,22 @@ fn add_group_keys(
                 ),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_with_a_flow_is_named_as_the_connector_has_it() {
+        let mut notes = Notes::default();
+        let config = BTreeMap::from([("eu->us.topics".to_owned(), ".*".to_owned())]);
+        let connector = Connector::new("MirrorSource", config, &mut notes).unwrap();
+
+        let converted = Converted::new(connector.as_slice(), &mut notes).unwrap();
+
+        assert!(!converted.properties().contains("topics"));
+        assert!(notes.text("file").contains(" eu->us.topics"));
     }
 }

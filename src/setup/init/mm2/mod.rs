@@ -148,7 +148,14 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], args: &InitArgs) -> Result<&'f st
     targets.sort_unstable();
     targets.dedup();
     let named = |name: &str| targets.iter().copied().find(|target| *target == name);
-    let remedy = format!("add --target with one of {}", targets.join(", "));
+    let mut remedy = format!("add --target with one of {}", targets.join(", "));
+    if let [there, back] = enabled
+        && (there.source, there.target) == (back.target, back.source)
+    {
+        let (active, standby) = (there.source, there.target);
+        remedy +=
+            &format!(", or --pair {active},{standby} if {standby} is the standby of {active}");
+    }
 
     match (targets.as_slice(), &args.target) {
         (_, Some(requested)) => named(requested)
