@@ -299,14 +299,14 @@ pub struct MirrorArgs {
     #[command(flatten)]
     pub server: ServerArgs,
     /// Name of the mirror, if there is a choice
-    #[arg(long, short, value_name = "NAME")]
+    // An unset variable of a script must not select the only mirror.
+    #[arg(long, short, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     mirror: Option<String>,
 }
 
 impl MirrorArgs {
-    /// An empty `--mirror` counts as none.
     pub(super) fn name(&self) -> Option<&str> {
-        self.mirror.as_deref().filter(|name| !name.is_empty())
+        self.mirror.as_deref()
     }
 }
 

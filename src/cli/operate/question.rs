@@ -21,6 +21,8 @@ pub(super) struct Question<'q> {
     pub(super) contact: SourceContact,
     /// The command has `--abandon-source`, so it copies no further record.
     pub(super) abandons_source: bool,
+    /// A finding other than the contact to the source would refuse a switch of these topics.
+    pub(super) is_switch_refused: bool,
     /// The records that only the source has now.
     pub(super) loss: Loss,
     /// The number of warnings in front of the question, which can have left the screen.
@@ -101,6 +103,12 @@ impl Question<'_> {
     fn alternative(&self) -> Option<String> {
         let source = self.clusters.names().source;
         let advice = match self.contact {
+            SourceContact::Answers if self.is_switch_refused => {
+                return Some(
+                    "A switch would be refused now. For the remedy, run: truemirror status"
+                        .to_owned(),
+                );
+            }
             SourceContact::Answers => "To lose nothing, run instead".to_owned(),
             SourceContact::Hindered => {
                 "To lose nothing, remove that cause, and run instead".to_owned()

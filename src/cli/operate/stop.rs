@@ -164,7 +164,7 @@ impl TopicCommand<'_> {
 
     /// The dry run. Returns the exit code.
     async fn rehearse(&self, flags: &StopFlags, verdict: &StopVerdict) -> Result<u8, OperateError> {
-        let (resolved, _) = self.resolve().await?;
+        let (resolved, described) = self.resolve().await?;
         let outcome = self.send_stop(&resolved).await?;
         if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
             return Ok(exit::FAILED);
@@ -172,7 +172,9 @@ impl TopicCommand<'_> {
 
         let accepted: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
         let preview = Preview::request(self, flags, verdict).await;
-        preview.show_dry_run(&accepted, &resolved).await?;
+        preview
+            .show_dry_run(&accepted, &resolved, described.as_ref())
+            .await?;
         Ok(exit::DONE)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_readiness::Finding;
 use truemirror_readiness::{SourceContact, StopVerdict};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
@@ -77,6 +78,7 @@ impl<'p> Preview<'p> {
         &self,
         accepted: &[Arc<str>],
         resolved: &Resolved,
+        described: Option<&DescribedMirror>,
     ) -> Result<(), OperateError> {
         let TopicCommand {
             server,
@@ -90,13 +92,29 @@ impl<'p> Preview<'p> {
         }
         self.show_forecast()?;
 
-        let topics = self.moving_topics(accepted);
+        let topics = self.awaited_topics(accepted, described);
         if topics.is_empty() {
             print(&clusters.nothing_to_do(accepted.len() + resolved.left_out.len()))?;
         } else {
             print(&format!("\n{}", self.question(&topics, None)))?;
         }
         self.check_limits()
+    }
+
+    /// The topics that move, or else those for which an earlier command has not ended.
+    fn awaited_topics(
+        &self,
+        accepted: &[Arc<str>],
+        described: Option<&DescribedMirror>,
+    ) -> Vec<Arc<str>> {
+        let mut topics = self.moving_topics(accepted);
+        if topics.is_empty() {
+            let described_topics = described.iter().flat_map(|mirror| &mirror.topics);
+            let unfinished = described_topics.filter(|topic| is_becoming_writable(topic));
+            topics.extend(unfinished.map(|topic| Arc::clone(&topic.topic_name)));
+            topics.retain(|name| self.command.selection.contains(name));
+        }
+        topics
     }
 
     /// Fails if a limit or the operator is against the failover.
@@ -122,14 +140,7 @@ impl<'p> Preview<'p> {
             )?;
         }
 
-        let mut topics = self.moving_topics(&resolved.topics);
-        if topics.is_empty() {
-            // An earlier command has not ended, so the destination is not active yet.
-            let described_topics = described.iter().flat_map(|mirror| &mirror.topics);
-            let unfinished = described_topics.filter(|topic| is_becoming_writable(topic));
-            topics.extend(unfinished.map(|topic| Arc::clone(&topic.topic_name)));
-            topics.retain(|name| command.selection.contains(name));
-        }
+        let mut topics = self.awaited_topics(&resolved.topics, described.as_ref());
         if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
             // Only the server knows the topics that the mirror has never recorded.
             let outcome = command.send_dry_run(&resolved.topics).await?;
@@ -229,6 +240,7 @@ impl<'p> Preview<'p> {
             topics,
             contact: self.contact(),
             abandons_source: self.flags.abandon_source,
+            is_switch_refused: self.verdict.losses.iter().any(Finding::is_obstacle),
             loss,
             warnings: self.verdict.losses.len() + warnings.len(),
         };

@@ -263,7 +263,17 @@ impl SwitchCommand<'_> {
             }
         }
 
-        if verdict.carries_offsets {
+        let wait = WritableWait {
+            server: self.server,
+            mirror: self.mirror,
+            clusters: self.clusters,
+            topics: result.stopped.iter().cloned().collect(),
+            repeat_command: self.clusters.command("switch", &self.flags.topics),
+            may_abandon_source: false,
+        };
+        if let Some(unfinished) = Box::pin(wait.unfinished_text()).await {
+            print(&unfinished)?;
+        } else if verdict.carries_offsets {
             print(&self.clusters.only_offsets_move(result.stopped.len()))?;
         } else {
             print(&self.clusters.nothing_to_do(result.stopped.len()))?;
@@ -275,14 +285,6 @@ impl SwitchCommand<'_> {
             return Ok(true);
         }
 
-        let wait = WritableWait {
-            server: self.server,
-            mirror: self.mirror,
-            clusters: self.clusters,
-            topics: result.stopped.into_iter().collect(),
-            repeat_command: self.clusters.command("switch", &self.flags.topics),
-            may_abandon_source: false,
-        };
         let is_writable = Box::pin(wait.run()).await?;
         if is_writable {
             print(&self.clusters.address())?;

@@ -157,6 +157,17 @@ impl WritableWait<'_> {
         }
     }
 
+    /// Says why the topics of an earlier command are not writable yet; `None` if no cause is known.
+    pub(super) async fn unfinished_text(&self) -> Option<String> {
+        let delay = self.request_delay().await.ok()??;
+        Some(format!(
+            "{}an earlier command has not made {} writable yet, so start no client there:\n{}",
+            self.clusters.prefix(),
+            self.clusters.names().destination,
+            delay.lines()
+        ))
+    }
+
     async fn request_delay(&self) -> Result<Option<Delay>, OperateError> {
         let Self { server, mirror, .. } = *self;
         let describe = async || {

@@ -91,13 +91,18 @@ impl StoppedPartition {
     }
 
     pub fn loss(&self) -> Loss {
+        self.loss_or(Unknown::SourceSilent)
+    }
+
+    /// `unread` is the reason if the end of the original is unknown.
+    fn loss_or(&self, unread: Unknown) -> Loss {
         let records = Count {
             least: self.least_records,
             most: self.most_records,
         };
         let reason = match (self.ending, self.source_end_offset) {
             (Ending::Unreported, _) => Unknown::Unreported,
-            (_, None) => Unknown::SourceSilent,
+            (_, None) => unread,
             (Ending::Uncopied, Some(_)) => Unknown::NotCopied,
             (_, Some(_)) => Unknown::NotCompared,
         };
@@ -135,7 +140,14 @@ impl StopResult {
         let omitted = self
             .omits_shortfalls
             .then(|| Loss::unknown(Unknown::TooManyPartitions));
-        let losses = self.partitions.values().map(StoppedPartition::loss);
+        let unread = match self.source {
+            SourceAtEnd::Listed => Unknown::OriginalUnread,
+            SourceAtEnd::Silent | SourceAtEnd::Hindered => Unknown::SourceSilent,
+        };
+        let losses = self
+            .partitions
+            .values()
+            .map(|partition| partition.loss_or(unread));
         let of_copies: Loss = losses.chain(omitted).sum();
 
         match self.source {
@@ -348,5 +360,15 @@ mod tests {
                 result(least_records).is_settled_by(&stopped, &pair_record, was_repaired);
             assert_eq!(is_settled, expected, "{least_records} {pair_record:?}");
         }
+    }
+
+    #[test]
+    fn a_source_that_has_replaced_its_topic_is_not_called_silent() {
+        let result = StopResult {
+            source: SourceAtEnd::Listed,
+            partitions: [(0, StoppedPartition::at(10, Ending::Halted))].into(),
+            ..StopResult::default()
+        };
+        assert_eq!(result.loss().why_unknown(), Some(Unknown::OriginalUnread));
     }
 }

@@ -496,6 +496,7 @@ fn recreated(side: Side, known: TopicId, found: TopicId) -> Reason {
     )
     .with_remedy(
         "to copy the source's topic, first save the records of the destination topic, then \
-             delete it and run truemirror recover",
+             delete it and run truemirror recover; to keep the destination topic instead, run \
+             truemirror failover",
     )
 }
