@@ -95,6 +95,10 @@ impl RoundStats {
                     cluster.tools().remedy(&[operation], &["--group", group])
                 )
             }
+            ErrorCode::GROUP_ID_NOT_FOUND if cluster.side() == Side::Destination => {
+                "; a share group needs Kafka 4.2 on the destination: upgrade it, or add the group to \
+                 mirror.groups.exclude".to_owned()
+            }
             _ => String::new(),
         };
         self.note(Failure {

@@ -118,7 +118,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 2. The untagged fields are those of KIP-1279's MirrorPartitionStateValue.
+    /// Value of type 2. The untagged fields follow an earlier draft of KIP-1279's
+    /// MirrorPartitionStateValue. Apache's value has more fields by now, in another order.
     pub struct PartitionFields {
         /// The state's number.
         state: i8 [0..],
