@@ -17,4 +17,5 @@ type Lag = { records: number };
 declare function lagInWords(lag: Lag): string;
 declare function lagOf(partitions: Partition[]): Lag;
 declare function statesInWords(partitions: Partition[]): string;
+declare function reasonLines(partitions: Partition[], colspan: number, server?: string): unknown[];
 declare function table(partitions: Partition[], limit: number, server?: string): unknown[];

@@ -1,7 +1,7 @@
 // The tables of topics and of groups, each with its cluster. Must not ask for data.
 
 /* exported groupTable, topicRows, topicTable */
-/* global STATES, count, element, groupsOf, isKnown, lagInWords, lagOf, listInWords, plural, statesInWords, table */
+/* global STATES, count, element, groupsOf, isKnown, lagInWords, lagOf, listInWords, plural, reasonLines, statesInWords, table */
 
 /** @template Row @param {Column<Row>[]} columns @param {Row} row */
 const tableRow = (columns, row) => element("tr", {}, columns.map(([name, kind, cell]) => element("td", { class: kind, "data-label": name }, cell(row))));
@@ -80,7 +80,7 @@ function topicTable(rows, open, limit, server) {
   if (rows.some(({ mirror }) => mirror !== rows[0].mirror)) columns.splice(1, 0, ["Mirror", "name", ({ mirror }) => mirror]);
 
   return limitedTable(columns, rows, limit, (row) => {
-    if (row.id !== open) return tableRow(columns, row);
+    if (row.id !== open) return [tableRow(columns, row), ...reasonLines(row.partitions, columns.length, server)];
 
     const partitions = isCopiedHere(row) || !row.topic ? table(row.partitions, limit, server) : endsTable(row, limit);
     return [tableRow(columns, row), element("tr", { class: "opened" }, element("td", { colspan: String(columns.length) }, partitions))];

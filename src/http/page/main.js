@@ -157,7 +157,6 @@ async function poll() {
     if (answer) {
       const arrived = Date.now();
       pollVerdicts();
-      pollApplications();
       if (begun - historyAt > 15000) {
         const found = await ask("api/v1/history");
         histories = new Map(found.mirrors.map((one) => [one.name, { ...one, time: Date.now() }]));
@@ -178,6 +177,8 @@ async function poll() {
   const pause = Math.min(20000, Math.max(2000, 2 * partitions.length, 10 * (performance.now() - begun)));
   clearTimeout(timer);
   if (!document.hidden && at("login").hidden) timer = setTimeout(poll, pause);
+  // This large response comes last, so that it does not delay the status or lengthen the pause.
+  if (status && at("login").hidden) pollApplications();
 }
 
 document.addEventListener("visibilitychange", () => document.hidden || poll());

@@ -199,6 +199,20 @@ function headingOf(one) {
   return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
 }
 
+const byReason = (partitions) => groupsOf(partitions, (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
+
+/** The line of a table for partitions with the same reason. */
+function reasonLine(same, words, colspan, server) {
+  const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : "";
+  return element("tr", {}, element("th", { class: "reason", colspan, scope: "rowgroup" }, whose, withCommands(words, scopeOf(same, server))));
+}
+
+/** The lines below the row of a topic that say why its partitions wait. */
+function reasonLines(partitions, colspan, server) {
+  const waiting = partitions.filter((one) => one.state !== "STOPPED" && headingOf(one));
+  return byReason(waiting).map((same) => reasonLine(same, headingOf(same[0]), colspan, server));
+}
+
 /** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */
 function table(partitions, limit, server) {
   if (!partitions.length) return [];
@@ -221,11 +235,9 @@ function table(partitions, limit, server) {
   const group = (same, index) => {
     // Rows without a reason must not seem to belong to the line above them.
     const words = headingOf(same[0]) || (index ? STATES[same[0].state] : "");
-    const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : "";
-    const heading = element("th", { class: "reason", colspan: columns.length, scope: "rowgroup" }, whose, withCommands(words, scopeOf(same, server)));
-    return element("tbody", {}, words ? element("tr", {}, heading) : null, same.map(row));
+    return element("tbody", {}, words ? reasonLine(same, words, columns.length, server) : null, same.map(row));
   };
-  const groups = groupsOf(byUrgency(partitions).slice(0, limit), (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
+  const groups = byReason(byUrgency(partitions).slice(0, limit));
   const rest = partitions.length - limit;
   return [
     element(

@@ -252,14 +252,17 @@ async fn no_cluster_is_called_active_before_the_first_topic() {
 }
 
 #[tokio::test]
-async fn on_a_phone_the_healthy_partitions_are_one_line() {
+async fn on_a_phone_a_topic_is_one_entry_with_its_worst_state() {
     let mut site = Site::healthy("us");
     site.status.mirrors[0].partitions[3].state = PartitionState::Failed;
 
     let page = site.open(&[PHONE]).await;
     assert_has(
         &page,
-        &["4 healthy partitions, lag 0 records", "<b>1 FAILED</b>"],
+        &[
+            r#"data-label="Copy"><span class="word FAILED">"#,
+            "<b>1 FAILED</b>",
+        ],
     );
-    assert_eq!(page.matches(r#"data-label="Partition""#).count(), 1);
+    assert_eq!(page.matches(r#"data-label="Topic""#).count(), 1);
 }
