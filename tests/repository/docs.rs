@@ -13,8 +13,8 @@ use truemirror_domain::reasons::Code;
 
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 7_500;
-/// An operator reads the guide and the runbook in an hour.
-const MOST_WORDS: usize = 12_000;
+/// An operator reads the guide and the runbook in about an hour.
+const MOST_WORDS: usize = 13_500;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))

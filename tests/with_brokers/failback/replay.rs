@@ -553,7 +553,13 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
             let row = rows_of(overtaken, 1).await.remove(0);
             assert_fails_with(&row, "is not the active one any more");
             assert_eq!(row["sent"], sent);
-            let rows = replay(&file, &["--all", "--dry-run"], 0).await;
+
+            // Records that went to the old cluster are late records, which fail the next call.
+            let has_late_records = sent > 0;
+            if has_late_records {
+                daemon.wait_logged(&["records after the stop"]).await;
+            }
+            let rows = replay(&file, &["--all", "--dry-run"], has_late_records.into()).await;
             assert_eq!(rows[0]["result"], "would-replay");
         }
     }
