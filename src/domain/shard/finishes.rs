@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Draft, Refusal};
+use super::Draft;
 use crate::side::Side;
 use crate::state_topic::finished::Finished;
 use crate::state_topic::notes::{Note, NoteKind};
@@ -11,23 +11,6 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
-    pub(super) fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        Finished::keys(mirror, topic)
-            .iter()
-            .any(|key| self.note(key).is_some())
-    }
-
-    pub(super) fn refuse_finished(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-    ) -> Result<(), Refusal> {
-        if self.is_finished(mirror, topic) {
-            return Err(Refusal::Elsewhere(Finished::REFUSAL.into()));
-        }
-        Ok(())
-    }
-
     /// From now on no command and no plan changes the direction of these topics. Writes nothing and
     /// returns false while a direction is changing.
     #[doc(hidden)]

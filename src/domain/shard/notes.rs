@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Draft, Shard};
+use super::{Draft, Refusal, Shard};
 use crate::state_topic::beginning::Beginning;
 use crate::state_topic::differences::NotedDifferences;
+use crate::state_topic::finished::Finished;
 use crate::state_topic::late_start::Start;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::selection::SelectionNote;
@@ -44,6 +45,23 @@ impl Shard {
 }
 
 impl Draft<'_> {
+    pub(super) fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        Finished::keys(mirror, topic)
+            .iter()
+            .any(|key| self.note(key).is_some())
+    }
+
+    pub(super) fn refuse_finished(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+    ) -> Result<(), Refusal> {
+        if self.is_finished(mirror, topic) {
+            return Err(Refusal::Elsewhere(Finished::REFUSAL.into()));
+        }
+        Ok(())
+    }
+
     #[doc(hidden)]
     pub fn note(&self, key: &NoteKey) -> Option<&Note> {
         self.notes

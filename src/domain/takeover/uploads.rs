@@ -6,39 +6,7 @@
 
 use thiserror::Error;
 
-use crate::topics::desired::Values;
-
-/// How a topic uses tiered storage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tiering {
-    /// All records are local.
-    Off,
-    /// The leaders upload closed segments.
-    Uploading,
-    /// Uploads are switched off, and earlier ones are kept.
-    ReadOnly,
-    /// A vendor's own tiered storage, of which Kafka's requests say nothing.
-    Proprietary,
-}
-
-impl Tiering {
-    /// Reads the effective configs of a topic.
-    pub fn of(configs: &Values) -> Self {
-        let is_on = |key| {
-            let value = configs.get(key);
-            value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        };
-        if is_on("confluent.tier.enable") {
-            Self::Proprietary
-        } else if !is_on("remote.storage.enable") {
-            Self::Off
-        } else if is_on("remote.log.copy.disable") {
-            Self::ReadOnly
-        } else {
-            Self::Uploading
-        }
-    }
-}
+pub use crate::topics::tiering::Tiering;
 
 /// The offsets that one replica reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

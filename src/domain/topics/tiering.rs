@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use super::desired::{SourceConfigs, Values};
-use crate::takeover::Tiering;
 
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
@@ -15,6 +14,38 @@ pub const TIERING_PATTERNS: [&str; 2] = ["remote.*", "local.retention.*"];
 
 const KEYS_THAT_END_TIERING: [&str; 2] =
     ["remote.log.copy.disable", "remote.log.delete.on.disable"];
+
+/// How a topic uses tiered storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tiering {
+    /// All records are local.
+    Off,
+    /// The leaders upload closed segments.
+    Uploading,
+    /// Uploads are switched off, and earlier ones are kept.
+    ReadOnly,
+    /// A vendor's own tiered storage, of which Kafka's requests say nothing.
+    Proprietary,
+}
+
+impl Tiering {
+    /// Reads the effective configs of a topic.
+    pub fn of(configs: &Values) -> Self {
+        let is_on = |key| {
+            let value = configs.get(key);
+            value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        };
+        if is_on("confluent.tier.enable") {
+            Self::Proprietary
+        } else if !is_on("remote.storage.enable") {
+            Self::Off
+        } else if is_on("remote.log.copy.disable") {
+            Self::ReadOnly
+        } else {
+            Self::Uploading
+        }
+    }
+}
 
 pub fn is_tiered(effective: &Values) -> bool {
     matches!(

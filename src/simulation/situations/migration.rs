@@ -81,8 +81,16 @@ async fn expect(stage: &Stage, host: Host, command: &str, exit_code: u8, words: 
     );
 }
 
+pub(super) async fn migration_by_one_mirror(stage: &mut Stage) {
+    record_waves(stage, INTO_WEST).await;
+}
+
+pub(super) async fn migration_by_a_pair(stage: &mut Stage) {
+    record_waves(stage, WEST).await;
+}
+
 /// The steps whose output is stored.
-pub(super) async fn record_waves(stage: &mut Stage, host: Host) {
+async fn record_waves(stage: &mut Stage, host: Host) {
     begin(stage, host).await;
     stage
         .record(host, "switch --to west --topics orders --dry-run")

@@ -26,14 +26,20 @@ use crate::seeds;
 
 const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
 
-/// Makes a test of each function of [`table`].
+/// The functions that bring the situations about.
+mod arranged {
+    pub(super) use super::migration::{migration_by_a_pair, migration_by_one_mirror};
+    pub(super) use super::table::*;
+}
+
+/// Makes a test of each function of [`arranged`].
 macro_rules! situations {
     ($($name:ident,)*) => {
         const NAMES: &[&str] = &[$(stringify!($name),)*];
 
         $(#[test]
         fn $name() {
-            assert_stored_outputs(stringify!($name), table::$name);
+            assert_stored_outputs(stringify!($name), arranged::$name);
         })*
     };
 }

@@ -1,7 +1,6 @@
 //! The situations. Each function brings one about, and records the commands that an operator would
 //! run in it.
 
-use super::migration::record_waves;
 use super::stage::{Host, Stage, produce};
 use crate::kafka::{Configs, Kafka};
 
@@ -180,14 +179,6 @@ pub(super) async fn lost_state_topic(stage: &mut Stage) {
     stage.kill(WEST).await;
     stage.record_with_json(EAST, "status").await;
     record_moves(stage, EAST, "--to east").await;
-}
-
-pub(super) async fn migration_by_one_mirror(stage: &mut Stage) {
-    record_waves(stage, INTO_WEST).await;
-}
-
-pub(super) async fn migration_by_a_pair(stage: &mut Stage) {
-    record_waves(stage, WEST).await;
 }
 
 pub(super) async fn late_records(stage: &mut Stage) {
