@@ -7,7 +7,7 @@ use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupValue, commits_key};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
@@ -38,16 +38,6 @@ impl ReadModel {
             by_side[side].insert(topic);
         }
         ActiveTopics::new(by_side, self.finished(mirror).topics)
-    }
-
-    #[doc(hidden)]
-    pub fn finished(&self, mirror: &Arc<str>) -> Finished {
-        Finished {
-            topics: self.note_values(NoteKind::Finished, mirror, Note::finished_on),
-            is_whole_mirror: self
-                .note(&NoteKind::MirrorFinished.of_mirror(mirror))
-                .is_some(),
-        }
     }
 
     #[doc(hidden)]

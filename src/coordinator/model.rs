@@ -17,6 +17,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{Tenure, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
@@ -301,6 +302,16 @@ impl ReadModel {
             .collect()
     }
 
+    #[doc(hidden)]
+    pub fn finished(&self, mirror: &Arc<str>) -> Finished {
+        Finished {
+            topics: self.note_values(NoteKind::Finished, mirror, Note::finished_on),
+            is_whole_mirror: self
+                .note(&NoteKind::MirrorFinished.of_mirror(mirror))
+                .is_some(),
+        }
+    }
+
     /// The number of offsets that the source had when the copy of a stopped topic began, and that
     /// the copy never got.
     #[doc(hidden)]
@@ -311,9 +322,15 @@ impl ReadModel {
         };
 
         let missing = first_ends.into_iter().map(|(index, end)| {
-            let history = self.history(&MirrorPartition::new(mirror, topic, index));
-            end.saturating_sub(history.map_or(0, |history| history.copied_end))
-                .max(0)
+            let key = MirrorPartition::new(mirror, topic, index);
+            let copied_end = match self.history(&key) {
+                Some(history) => history.copied_end,
+                // A turn between clusters without topic ids leaves no history.
+                None => self
+                    .last_mirror(&key)
+                    .map_or(0, |last| last.last_mirror_offset.max(0)),
+            };
+            end.saturating_sub(copied_end).max(0)
         });
         missing.fold(0, i64::saturating_add)
     }
