@@ -311,6 +311,8 @@ async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offse
         commit(source, group, &[(&topic, 0, offset)], "").await;
         wait_offset(destination, group, &topic, offset).await;
     };
+    // The states of the partition must not count as records of the busy group.
+    wait_mirrored(&mut daemon, &topic, 0).await;
     sync(quiet, 90).await;
     sync(moved, 20).await;
     for offset in 81..=85 {

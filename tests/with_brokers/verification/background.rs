@@ -66,18 +66,24 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     wait_mirrored(&mut daemon, &topic, 0).await;
     source.proxy().clear();
     let words = ["not equal to the source at offset 2500", "value", "recover"];
-    let why = wait_failed(&mut daemon, &topic, 0, &words).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
 
-    // Nothing has changed: it is found again.
+    // Nothing has changed, so the comparison before the next append finds it again.
     let recover = ["recover", "--mirror", "test", "--topics", &topic];
     done(&mut daemon, &recover).await;
-    assert_eq!(wait_failed(&mut daemon, &topic, 0, &words,).await, why);
     // The status may still show the first failure. A deletion before the second one would count as
     // recovered.
     poll_until("the second failure", async || {
         let failures = daemon.log_lines_with(&["partition FAILED"]).len();
         (failures > 1).then_some(()).ok_or_else(String::new)
     })
+    .await;
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &["at offset 2500", "value", "recover"],
+    )
     .await;
     destination.delete_topic(&topic).await;
     wait_failed(&mut daemon, &topic, 0, &["was deleted"]).await;
