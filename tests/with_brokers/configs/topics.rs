@@ -590,11 +590,26 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
     source.create_topic(&missing, 2, 1, &stamped).await;
     let own = [("retention.ms", "86400000")];
     destination.create_topic(&there, 2, 1, &own).await;
-    let include = format!("include = [\"{prefix}-.*\", \"not-there\"]");
-    let source_servers = source.bootstrap();
-    let destination_servers = destination.bootstrap();
-    let (code, text) = check(&source_servers, &destination_servers, &include, &[]).await;
-    assert_eq!(code, Some(0), "{text}");
+    let include = format!(
+        "include = [\"{prefix}-.*\", \"not-there\"]\n[mirror.groups]\ninclude = [\"{prefix}-.*\"]"
+    );
+
+    // Other tests create SCRAM users and internal topics on the shared source. `check` rightly
+    // warns of these users, and of an internal topic that is still loading.
+    let text = poll_until("no further warning", async || {
+        let (code, text) =
+            check(&source.bootstrap(), &destination.bootstrap(), &include, &[]).await;
+        assert_eq!(code, Some(0), "{text}");
+        let is_expected =
+            |row: &&str| row.contains("\"not-there\"") || row.contains("principals are unknown");
+        let mut warnings = text.lines().filter(|row| row.contains("┆ WARN"));
+        match warnings.find(|row| !is_expected(row)) {
+            Some(row) => Err(row.to_owned()),
+            None => Ok(text),
+        }
+    })
+    .await;
+
     for part in [
         "2 topics match",
         &missing,
@@ -612,7 +627,6 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
         "Alter or ClusterAction on the cluster",
         "truemirror",
         "Write, Read, Delete, Describe, AlterConfigs, DescribeConfigs; topics: 1",
-        // Other tests give the shared source SCRAM users.
         if text.contains("principals are unknown") {
             "2 WARN, 0 FAIL"
         } else {
