@@ -125,6 +125,18 @@ async fn a_repeated_failover_has_something_to_do_until_the_topics_are_writable()
         let waiting = run(server, "failover --to us --yes --timeout 3s").await;
         assert_eq!(waiting.code, 1, "{waiting:?}");
         assert!(!waiting.stdout.contains("is active"), "{waiting:?}");
+
+        let dry_run = run(server, "failover --to us --dry-run").await;
+        assert!(dry_run.stdout.contains("makes us active"), "{dry_run:?}");
+
+        service.0.lock().unwrap().switch = SwitchResult {
+            id: 0,
+            stopped: vec!["orders".into()],
+            ..SwitchResult::default()
+        };
+        let switch = run(server, "switch --to us --dry-run").await;
+        let words = "an earlier command has not made us writable yet";
+        assert!(switch.stdout.contains(words), "{switch:?}");
     }
 }
 

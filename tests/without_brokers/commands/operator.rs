@@ -1045,6 +1045,7 @@ async fn a_wrong_command_line_is_usage() {
     for arguments in [
         "pause --mirror east",
         "pause --topics a",
+        "pause --mirror= --all",
         "stop --mirror east --topics ( --yes",
         "describe --watch --json",
     ] {
