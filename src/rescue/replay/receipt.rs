@@ -64,10 +64,9 @@ async fn until_copied(route: &Route) -> Result<(), ReplayError> {
     loop {
         if let Some(copy) = route.standby.describe(&route.standby_topic).await? {
             let copies = copy.all_bounds().await?;
-            if copies
-                .iter()
-                .zip(&originals)
-                .all(|(copy, original)| copy.end >= original.end)
+            let mut pairs = copies.iter().zip(&originals);
+            if copies.len() >= originals.len()
+                && pairs.all(|(copy, original)| copy.end >= original.end)
             {
                 return Ok(());
             }
