@@ -92,6 +92,11 @@ pub fn same(a: &Record, b: &Record) -> bool {
     a == b
 }
 
+/// Like [`same`], but the offsets may differ.
+pub fn same_content(a: &Record, b: &Record) -> bool {
+    a.key == b.key && a.value == b.value && a.headers == b.headers && a.timestamp == b.timestamp
+}
+
 /// Names the parts in which two records differ; `None` if they are the same.
 pub fn differing_parts(a: &Record, b: &Record) -> Option<String> {
     let parts = [

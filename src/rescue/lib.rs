@@ -242,6 +242,8 @@ impl Rescue {
         let logs = BySide::from_fn(|side| self.parts.log(side, partition));
         // The source's records from the first foreign record on, once there is such a record.
         let mut originals = None;
+        // The same from a batch on that may be misplaced, for as long as the records match.
+        let mut misplaced = None;
         let mut batcher = Batcher::default();
         let mut writer = None;
         let mut records = 0_u64;
@@ -261,6 +263,18 @@ impl Rescue {
             let mut pairs = ZipReader::new(read_source(at_source), [copy]);
 
             while let Some(pair) = pairs.next_pair().await.map_err(|unread| unread.error)? {
+                if originals.is_none()
+                    && let Some(offset) = pair.early_copy()
+                {
+                    misplaced = Some(originals_from(offset, &logs.source, bounds));
+                }
+                if let (Some(at_source), (_, Some(record))) = (&mut misplaced, pair.records()) {
+                    if at_source.take(record).await? {
+                        continue;
+                    }
+                    misplaced = None;
+                }
+
                 let Some(record) = pair.to_rescue().cloned() else {
                     continue;
                 };

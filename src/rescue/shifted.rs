@@ -1,8 +1,10 @@
-//! Recognises copies that landed behind the records of another writer, and so at higher offsets
-//! than their originals. The source has them, so they need no rescue.
+//! Recognises records that both logs have at different offsets. A copy lands too late behind the
+//! record of another writer, and too early if an overlapped request is misplaced. The source has
+//! these records, so they need no rescue, and a replay would duplicate them.
 
 use std::collections::VecDeque;
 
+use truemirror_kafka::record_format::same_content;
 use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::VisibleReader;
@@ -10,7 +12,7 @@ use truemirror_wire::records::Record;
 
 use super::ReadError;
 
-/// The records of the source from the first foreign record on. Shifted copies have the same order.
+/// The records of the source from the beginning of a shift on. Shifted copies have the same order.
 pub(super) struct Originals {
     reader: VisibleReader,
     /// The records that are read and not taken yet.
@@ -33,12 +35,7 @@ impl Originals {
             self.buffered = batch.records.into();
         }
 
-        let is_original = |original: &mut Record| {
-            original.key == copy.key
-                && original.value == copy.value
-                && original.headers == copy.headers
-                && original.timestamp == copy.timestamp
-        };
+        let is_original = |original: &mut Record| same_content(original, copy);
         Ok(self.buffered.pop_front_if(is_original).is_some())
     }
 }

@@ -46,6 +46,18 @@ impl<'z> Pair<'z> {
             .is_some_and(|batch| is_of_truemirror(batch.producer_id))
     }
 
+    /// The offset, if a batch of truemirror begins here in one log, and the other log has no record
+    /// here. Such a batch may have landed in front of its true offset.
+    pub fn early_copy(self) -> Option<i64> {
+        let batch = match self.records() {
+            (Some(_), None) => self.source.batch?,
+            (None, Some(_)) => self.destination.batch?,
+            _ => return None,
+        };
+        (is_of_truemirror(batch.producer_id) && batch.base_offset == self.offset)
+            .then_some(self.offset)
+    }
+
     /// The record that a cut would remove for good.
     pub fn to_rescue(self) -> Option<&'z Record> {
         if self.is_equal() {
