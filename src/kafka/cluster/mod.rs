@@ -44,7 +44,7 @@ use crate::network::connection::{Connection, ConnectionOptions, LostReason, Requ
 use crate::network::dial::Secured;
 use crate::network::errors::is_access_failure;
 use crate::network::pool::{Key, Pool, PoolLane, PoolOptions};
-pub use crate::network::pool::{Lane, cluster_id_of};
+pub use crate::network::pool::{Lane, OverlapLane, cluster_id_of};
 use crate::network::sign_of_life::SignOfLife;
 use crate::network::view::View;
 
@@ -348,6 +348,16 @@ impl Cluster {
     /// If the broker is unknown (request a refresh) or cannot be reached.
     pub async fn broker(&self, id: BrokerId, lane: Lane) -> Result<Connection, ConnectError> {
         self.inner.broker(id, lane.into()).await
+    }
+
+    /// Like [`Cluster::broker`], for an overlapped append.
+    #[doc(hidden)]
+    pub async fn for_overlap(
+        &self,
+        id: BrokerId,
+        lane: OverlapLane,
+    ) -> Result<Connection, ConnectError> {
+        self.inner.broker(id, PoolLane::Overlap(lane)).await
     }
 
     /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries

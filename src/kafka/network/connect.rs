@@ -22,6 +22,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for T {}
 /// A stream whose kind only its connector knows.
 pub type BoxStream = Box<dyn ByteStream>;
 
+/// What happens to unsent bytes when a stream is closed, or its process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Closing {
+    /// The system goes on sending them, for minutes if necessary.
+    Graceful,
+    /// The system drops them.
+    Reset,
+}
+
 /// Makes streams to addresses. TLS and tests have connectors of their own.
 pub trait Connect: Send + Sync + 'static {
     /// Makes a new stream to `address`, within time limits of its own.
@@ -29,6 +38,16 @@ pub trait Connect: Send + Sync + 'static {
         &'a self,
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>>;
+
+    /// Like `connect`, with a choice that only matters to TCP.
+    #[doc(hidden)]
+    fn connect_closing<'a>(
+        &'a self,
+        address: &'a Address,
+        _closing: Closing,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        self.connect(address)
+    }
 }
 
 /// Resolves a host name and a port to addresses.
@@ -71,7 +90,7 @@ impl TcpConnector {
         }
     }
 
-    async fn tcp(&self, to: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+    async fn tcp(&self, to: SocketAddr, closing: Closing) -> io::Result<tokio::net::TcpStream> {
         let socket = if to.is_ipv4() {
             TcpSocket::new_v4()?
         } else {
@@ -80,6 +99,9 @@ impl TcpConnector {
         if let Some(bytes) = self.socket_buffer_bytes {
             socket.set_send_buffer_size(bytes)?;
             socket.set_recv_buffer_size(bytes)?;
+        }
+        if closing == Closing::Reset {
+            socket.set_zero_linger()?;
         }
 
         let stream = socket.connect(to).await?;
@@ -93,6 +115,14 @@ impl Connect for TcpConnector {
     fn connect<'a>(
         &'a self,
         address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        self.connect_closing(address, Closing::Graceful)
+    }
+
+    fn connect_closing<'a>(
+        &'a self,
+        address: &'a Address,
+        closing: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
             #[cfg(any(test, feature = "testing"))]
@@ -116,7 +146,7 @@ impl Connect for TcpConnector {
             };
             for to in socket_addresses {
                 let name = || format!("{host} ({to})");
-                last_error = match timeout(after, self.tcp(to)).await {
+                last_error = match timeout(after, self.tcp(to, closing)).await {
                     Ok(Ok(stream)) => {
                         let stream: BoxStream = Box::new(stream);
                         return Ok(stream);

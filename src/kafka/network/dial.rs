@@ -12,6 +12,7 @@ use truemirror_config::{CloudProvider, Oauth, Sasl, Security, ToSecurity, TokenO
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
+use crate::network::connect::Closing;
 use crate::network::connect::{
     Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector,
 };
@@ -230,8 +231,16 @@ impl Connect for TlsOver {
         &'a self,
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        self.connect_closing(address, Closing::Graceful)
+    }
+
+    fn connect_closing<'a>(
+        &'a self,
+        address: &'a Address,
+        closing: Closing,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
-            let stream = ReadAhead::new(self.tcp.connect(address).await?);
+            let stream = ReadAhead::new(self.tcp.connect_closing(address, closing).await?);
             let after = self.tcp.connect_timeout;
             let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
             match secured {

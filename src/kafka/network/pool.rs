@@ -15,6 +15,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 
 use crate::network::backoff::Backoff;
+use crate::network::connect::Closing;
 use crate::network::connect::{Address, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
@@ -68,6 +69,25 @@ pub(crate) enum PoolLane {
     ShareGroups,
     /// Requests about share groups that may take long.
     SlowShareGroups,
+    Overlap(OverlapLane),
+}
+
+impl PoolLane {
+    const fn closing(self) -> Closing {
+        match self {
+            Self::Overlap(OverlapLane::Batches | OverlapLane::Markers(_)) => Closing::Reset,
+            _ => Closing::Graceful,
+        }
+    }
+}
+
+/// The connections for appends that overlap with the replication. A late delivery can misplace such
+/// a request, so its connection ends with a reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OverlapLane {
+    Batches,
+    Markers(u8),
+    LogEnds,
 }
 
 impl From<Lane> for PoolLane {
@@ -249,7 +269,7 @@ impl Pool {
         if let Some(not_before) = dialing.not_before {
             sleep_until(not_before).await;
         }
-        let dialed = self.dial(address).await;
+        let dialed = self.dial(address, key.lane().closing()).await;
         match &dialed {
             Ok(connection) => {
                 *slot.established() = Some((address.clone(), connection.clone()));
@@ -262,12 +282,12 @@ impl Pool {
     }
 
     #[truemirror_host::boxed]
-    async fn dial(&self, address: &Address) -> Result<Connection, ConnectError> {
+    async fn dial(&self, address: &Address, closing: Closing) -> Result<Connection, ConnectError> {
         if self.tasks.is_closed() {
             return Err(ConnectError::Closed);
         }
 
-        let stream = self.connector.connect(address).await?;
+        let stream = self.connector.connect_closing(address, closing).await?;
         let limit = self.options.setup_timeout;
         let options = self.options.connection.clone();
         let secured = &self.options.secured;
