@@ -31,6 +31,8 @@ pub(super) enum FillStep {
     Silence,
     /// Fillers are in flight; `fence` is true for the one with the raised epoch.
     Sent { fence: bool },
+    /// Overlapped fillers are in flight, and the driver reads the log end until it shows them.
+    Overlapped,
     /// Reads the log end to count the applied fillers.
     Counting { sent: i64, fence: bool },
 }
@@ -159,7 +161,9 @@ impl AppendMachine {
         self.wait(pause)
     }
 
+    /// The log must be replicated up to the cursor, which also ends an overlap.
     fn send_fillers(&mut self, hole_end: i64) -> Effect {
+        self.overlap = None;
         self.phase = Phase::Filling {
             hole_end,
             step: FillStep::Sent { fence: false },
@@ -198,6 +202,9 @@ impl AppendMachine {
         hole_end: i64,
         ends_early: bool,
     ) -> Effect {
+        if end_offset > self.cursor {
+            self.batches_since_hole = 0;
+        }
         self.cursor = end_offset;
         self.acknowledged_end = end_offset;
         self.attempts = 0;
@@ -219,6 +226,16 @@ impl AppendMachine {
         end: EndRead,
     ) -> Effect {
         let log_end = end.log_end_offset;
+        if let (Some(overlap), FillStep::Checking { .. }) = (self.overlap, step) {
+            if overlap.leader_epoch != end.leader_epoch {
+                return self.resume_after_fill();
+            }
+            if log_end == self.cursor && end.high_watermark >= log_end {
+                self.overlap = None;
+                self.replicated_end = log_end;
+            }
+        }
+
         match step {
             FillStep::Checking { .. } if log_end != self.cursor => self.resume_after_fill(),
             FillStep::Checking { .. } if ends_early => {
@@ -240,12 +257,10 @@ impl AppendMachine {
                 after_silence: true,
             } => self.send_fence(hole_end, ends_early),
 
-            // If the log has fewer fillers than sent, the broker refused some. If it reaches beyond
-            // the hole, an earlier process may have sent fillers for a larger hole. The comparison
-            // tells whether the log still equals the source's.
-            FillStep::Counting { sent, .. }
-                if log_end < self.cursor.saturating_add(sent) || log_end > hole_end =>
-            {
+            // If the log is shorter than expected, the broker refused some fillers. If it is longer,
+            // a late request has arrived. The comparison tells whether the log still equals the
+            // source's.
+            FillStep::Counting { sent, .. } if log_end != self.cursor.saturating_add(sent) => {
                 self.resume_after_fill()
             }
             // A success can hide that some fillers are not replicated. No sequence would show their
@@ -262,7 +277,7 @@ impl AppendMachine {
                 }
                 self.filled_up_to(log_end, hole_end, ends_early)
             }
-            FillStep::Silence | FillStep::Sent { .. } => Effect::None,
+            FillStep::Silence | FillStep::Sent { .. } | FillStep::Overlapped => Effect::None,
         }
     }
 }

@@ -49,7 +49,7 @@
 //!   can lose acknowledged records and lead again, and a filler that has waited meanwhile would
 //!   take their offsets. Likewise a batch is sent only when the fillers in front of it are
 //!   replicated: its sequence also fits a log that has lost them. `model/overlap.rs` shows that no
-//!   check can replace either wait.
+//!   check can replace either wait. `overlap.rs` is the exception for partitions that fall behind.
 //! - Only the log end tells how many fillers were applied: the broker gives one result for several,
 //!   which can hide a refusal. A single filler behind the fence is the exception. Its success means
 //!   that it is replicated, and no second one was sent.
@@ -62,8 +62,10 @@
 
 mod exchange;
 mod filling;
+mod overlap;
 mod producer;
 mod recovery;
+pub mod unconfirmed;
 
 use std::collections::VecDeque;
 
@@ -71,9 +73,11 @@ pub use exchange::{
     AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillResponse, MAX_IN_FLIGHT,
     PRODUCER_EXPIRATION, ProducerEntry, Response, ResumeCause, Send, Span,
 };
+pub use overlap::OverlappedFill;
 pub use producer::{is_of_truemirror, producer_id};
 
 use self::filling::FillStep;
+use self::unconfirmed::{MAX_BATCHES, MAX_OFFSETS};
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +125,14 @@ struct InFlight {
     acknowledged: bool,
 }
 
+/// A series of requests that do not wait for the followers.
+#[derive(Clone, Copy, Debug)]
+struct Overlap {
+    leader_epoch: LeaderEpoch,
+    /// The next request waits until the log is replicated.
+    is_closed: bool,
+}
+
 /// Compare-and-append for one destination partition.
 ///
 /// Memory: about 250 bytes and up to five `InFlight` entries of 48 bytes.
@@ -159,6 +171,10 @@ pub struct AppendMachine {
     refused: Option<AppendFailure>,
     /// The end of the last joined batch that was refused. Batches below it are not joined again.
     single_below: i64,
+    overlap: Option<Overlap>,
+    /// The end of an overlapped request that is not known to be at its offsets.
+    undecided_end: Option<i64>,
+    batches_since_hole: usize,
 }
 
 impl AppendMachine {
@@ -184,6 +200,9 @@ impl AppendMachine {
             waits: 0,
             refused: None,
             single_below: 0,
+            overlap: None,
+            undecided_end: None,
+            batches_since_hole: 0,
         }
     }
 
@@ -212,6 +231,12 @@ impl AppendMachine {
     /// Next offset to append, if batches or fillers may be offered now.
     pub fn cursor(&self) -> Option<i64> {
         (self.phase == Phase::Ready).then_some(self.cursor)
+    }
+
+    /// Like [`AppendMachine::cursor`], but also while the machine fills a hole or checks the log.
+    #[doc(hidden)]
+    pub fn position(&self) -> Option<i64> {
+        self.is_positioned().then_some(self.cursor)
     }
 
     /// True before the start and after a failure.
@@ -272,6 +297,7 @@ impl AppendMachine {
         // In each of these cases the broker might accept a second batch at a wrong offset. The
         // rules at the top of this file say how.
         let must_go_alone = !self.is_sequence_confirmed
+            || self.overlap.is_some()
             || !self.has_replicated_batch()
             || self.is_old(batch.max_timestamp, now_ms)
             || self.is_old(self.last_timestamp, now_ms);
@@ -295,8 +321,8 @@ impl AppendMachine {
     /// Takes a batch that [`AppendMachine::admits`] allows, and returns how to send it.
     ///
     /// # Errors
-    /// The effect to carry out instead, if the batch does not fit the destination (or `admits` does
-    /// not hold).
+    /// The effect to carry out instead, if the batch does not fit the destination, if the log must
+    /// be checked first, or if `admits` does not hold.
     pub fn append(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         if !self.admits(batch, now_ms) {
             return Err(Effect::None);
@@ -311,6 +337,14 @@ impl AppendMachine {
             self.phase = Phase::Draining;
             return Err(self.finish_draining());
         }
+
+        if let Some(overlap) = self.overlap {
+            if overlap.is_closed || !self.fits_overlap(batch.end_offset) {
+                return Err(self.check_end());
+            }
+            self.undecided_end = Some(batch.end_offset);
+        }
+        self.batches_since_hole = self.batches_since_hole.saturating_add(1);
 
         if self.is_old(self.last_timestamp, now_ms) {
             self.is_sequence_confirmed = false;
@@ -376,6 +410,13 @@ impl AppendMachine {
         };
 
         match response {
+            // The leader has lost the fillers in front. The comparison shows what remains of that.
+            Response::Appended {
+                base_offset,
+                repeated: false,
+            } if base_offset < first_offset && self.overlap.is_some() => {
+                self.handle_unexpected(index, ResumeCause::FillDoubt)
+            }
             Response::Appended {
                 base_offset,
                 repeated: false,
@@ -389,6 +430,7 @@ impl AppendMachine {
                 if let Some(sent) = self.in_flight.get_mut(index) {
                     sent.acknowledged = true;
                 }
+                self.undecided_end = None;
                 self.acknowledge()
             }
             Response::Appended { repeated: true, .. } => {
@@ -422,11 +464,26 @@ impl AppendMachine {
         }
     }
 
+    /// Lets the next request wait until the log is replicated.
+    #[doc(hidden)]
+    pub fn close_overlap(&mut self) {
+        if let Some(overlap) = &mut self.overlap {
+            overlap.is_closed = true;
+        }
+    }
+
+    /// True if a request up to `end_offset` would be found if it were misplaced.
+    fn fits_overlap(&self, end_offset: i64) -> bool {
+        self.batches_since_hole < MAX_BATCHES
+            && end_offset.saturating_sub(self.replicated_end) <= MAX_OFFSETS
+    }
+
     /// The partition has another leader, or a new connection to its leader. Responses from the old
     /// leader or connection do not hold for the new one, so the machine resumes.
     pub fn leader_moved(&mut self) -> Effect {
         // Long pauses were meant for the old leader.
         self.attempts = self.attempts.min(1);
+        self.close_overlap();
         match self.phase {
             Phase::Ready => {
                 self.begin_draining(ResumeCause::LeaderMoved);
@@ -617,6 +674,7 @@ impl AppendMachine {
         };
         self.is_sequence_confirmed = false;
         self.has_fenced = false;
+        self.undecided_end = None;
 
         self.cursor = end;
         self.acknowledged_end = end;

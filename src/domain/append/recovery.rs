@@ -8,6 +8,7 @@ use super::{AppendFailure, AppendMachine, Effect, Phase};
 impl AppendMachine {
     /// Pauses before the next attempt, longer each time. There is no pause before the first.
     pub(super) fn pause(&mut self) -> Effect {
+        self.overlap = None;
         let attempt = self.attempts;
         self.attempts = self.attempts.saturating_add(1);
         if attempt == 0 {
@@ -45,6 +46,7 @@ impl AppendMachine {
         self.phase = Phase::Idle;
         self.in_flight.clear();
         self.refused = None;
+        self.overlap = None;
         Effect::Fail(failure)
     }
 }

@@ -12,6 +12,9 @@ use crate::types::ProducerId;
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
 pub const COMPARED_OFFSETS: i64 = 1_000;
 
+// A failback must compare all offsets that an overlap may have left unconfirmed.
+const _: () = assert!(crate::append::unconfirmed::MAX_OFFSETS <= COMPARED_OFFSETS);
+
 /// Starts and ends of both logs. `_end` offsets are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BothLogEnds {

@@ -4,8 +4,9 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
+use crate::append::unconfirmed::TailBatch;
 use crate::append::{ProducerEntry, Response, Send, Span};
-use crate::types::{ProducerEpoch, Sequence};
+use crate::types::{LeaderEpoch, ProducerEpoch, Sequence};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub(super) const INVALID_PRODUCER_EPOCH: i16 = 47;
@@ -25,6 +26,7 @@ pub(super) enum Content {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Batch {
     pub(super) base: i64,
+    leader_epoch: i32,
     content: Vec<Content>,
     /// `None` for the batch of another writer.
     stamp: Option<Stamp>,
@@ -86,6 +88,16 @@ impl Log {
                 .flat_map(|batch| &batch.content)
                 .copied(),
         )
+    }
+
+    pub(super) fn newest_first(&self) -> Vec<TailBatch> {
+        let batches = self.batches.iter().rev().map(|batch| TailBatch {
+            first_offset: batch.base,
+            end_offset: batch.end(),
+            leader_epoch: LeaderEpoch(batch.leader_epoch),
+            is_control: batch.content == [Content::Filler],
+        });
+        batches.collect()
     }
 
     /// The ends of the batches that a follower may lack.
@@ -195,6 +207,7 @@ impl Log {
         let base = self.end();
         let batch = Batch {
             base,
+            leader_epoch: self.leader_epoch,
             content,
             stamp,
         };

@@ -22,11 +22,13 @@
 
 mod log;
 mod overlap;
+mod overlapping;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::log::{Content, INVALID_PRODUCER_EPOCH, Log};
+use self::overlapping::SentFillers;
 use super::*;
 use crate::rng::Rng;
 
@@ -58,6 +60,17 @@ enum Request {
     },
 }
 
+impl Request {
+    fn fillers(epoch: ProducerEpoch, count: i64) -> Self {
+        Self::Fillers {
+            epoch,
+            left: count,
+            refused: false,
+            single: count == 1,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 enum PendingResponse {
     Produce(i64, Response),
@@ -78,6 +91,10 @@ struct Writer {
     todo: Effect,
     connection: usize,
     failed: Option<AppendFailure>,
+    /// The leader epoch of the last read of the log end.
+    leader_epoch: LeaderEpoch,
+    undecided: Option<SentFillers>,
+    unanswered: Vec<SentFillers>,
 }
 
 /// The faults that a schedule may have.
@@ -100,6 +117,8 @@ struct Faults {
     deletions: bool,
     /// At times the partition has fewer in-sync replicas than `min.insync.replicas`.
     shrinking_isr: bool,
+    /// Most holes overlap with the replication, and the faults begin with the first of them.
+    overlap: bool,
 }
 
 struct World {
@@ -120,6 +139,9 @@ struct World {
     /// The log has differed from the source. An election may have removed the difference, but the
     /// writer that saw it has failed.
     differed: bool,
+    has_overlapped: bool,
+    /// A leader has lost its tail and has returned, unnoticed by a writer that overlapped.
+    has_returned_in_overlap: bool,
 }
 
 impl World {
@@ -149,6 +171,8 @@ impl World {
             writers: Vec::new(),
             foreign_at: None,
             differed: false,
+            has_overlapped: false,
+            has_returned_in_overlap: false,
         };
         for index in 0..faults.writers {
             let writer = world.born(index);
@@ -170,6 +194,9 @@ impl World {
             todo,
             connection: self.connect(index),
             failed: None,
+            leader_epoch: LeaderEpoch::NONE,
+            undecided: None,
+            unanswered: Vec::new(),
         }
     }
 
@@ -306,9 +333,17 @@ impl World {
     }
 
     fn election(&mut self) {
+        let old_end = self.log.end();
         let ends = self.log.ends_after_election();
         self.log.elect(ends[self.rng.index(ends.len())]);
         if self.faults.returning_leaders && self.rng.chance(70) {
+            // The second election.
+            self.log.leader_epoch += 1;
+            let overlaps = self
+                .writers
+                .iter()
+                .any(|writer| writer.machine.is_overlapping());
+            self.has_returned_in_overlap |= overlaps && self.log.end() < old_end;
             return self.refuse_replicating();
         }
         for at in 0..self.connections.len() {
@@ -393,6 +428,9 @@ impl World {
         if !self.faults.late {
             self.connections[at].requests.clear();
         }
+        if let Some(sent) = self.writers[writer].undecided.take() {
+            self.lose_connection(sent.connection, self.faults.late);
+        }
         let failed = self.writers[writer].failed.take();
         if failed
             .as_ref()
@@ -417,7 +455,12 @@ impl World {
 
     /// Carries out what the machine asked for.
     fn carry_out(&mut self, writer: usize) {
+        self.read_overlapped(writer);
+
         let todo = std::mem::replace(&mut self.writers[writer].todo, Effect::None);
+        if todo == Effect::ReadEnd {
+            self.writers[writer].leader_epoch = LeaderEpoch(self.log.leader_epoch);
+        }
         let hiccup = self.rng.chance(3);
         let machine = &mut self.writers[writer].machine;
         let effect = match todo {
@@ -443,14 +486,15 @@ impl World {
             Effect::SendFillers {
                 producer_epoch,
                 count,
+            } if machine.is_overlapping() => self.send_overlapped(writer, producer_epoch, count),
+            Effect::SendFillers {
+                producer_epoch,
+                count,
             } => {
                 let at = self.writers[writer].connection;
-                self.connections[at].requests.push_back(Request::Fillers {
-                    epoch: producer_epoch,
-                    left: count,
-                    refused: false,
-                    single: count == 1,
-                });
+                self.connections[at]
+                    .requests
+                    .push_back(Request::fillers(producer_epoch, count));
                 Effect::None
             }
             Effect::None | Effect::Ready { .. } | Effect::Acknowledged { .. } | Effect::Fail(_) => {
@@ -475,9 +519,12 @@ impl World {
             .expect("a cut behind every offset");
         if self.expected(cursor) == Some(Content::Filler) {
             let fences = self.rng.chance(10);
+            let leader_epoch = self.writers[writer].leader_epoch;
             let machine = &mut self.writers[writer].machine;
             let effect = if fences {
                 machine.fence()
+            } else if self.faults.overlap && self.rng.chance(90) {
+                machine.fill_overlapped(end, leader_epoch)
             } else {
                 machine.fill(end, self.rng.chance(30))
             };
@@ -539,6 +586,8 @@ impl World {
     }
 
     fn deliver_response(&mut self, writer: usize) {
+        self.answer_overlapped(writer);
+
         let at = self.writers[writer].connection;
         let Some(response) = self.connections[at].responses.pop_front() else {
             return;
@@ -598,8 +647,8 @@ impl World {
     }
 }
 
-/// Runs one schedule; true if it ended in a failure that its weather allows.
-fn run(seed: u64, faults: Faults) -> bool {
+/// Runs one schedule, which may only end in a failure that its faults allow.
+fn run(seed: u64, faults: Faults) -> World {
     let mut world = World::new(seed, faults);
     let says = |world: &World, what: &str| {
         format!(
@@ -610,14 +659,19 @@ fn run(seed: u64, faults: Faults) -> bool {
     // A filler that arrives between the last look and the fence can overfill a hole; it is found,
     // not prevented.
     let overfill_possible = faults.holes && faults.late;
+    while faults.overlap && !world.has_overlapped && !world.settled() {
+        world.step(false);
+    }
     for step in 0..600 {
         let end_before = world.log.end();
         world.step(true);
         if world.log.end() > end_before {
             let difference = world.first_difference();
             world.differed |= difference.is_some();
+            let is_misplaced =
+                |offset| world.has_returned_in_overlap && world.is_unconfirmed(offset);
             assert!(
-                difference.is_none() || faults.foreign || overfill_possible,
+                difference.is_none_or(is_misplaced) || faults.foreign || overfill_possible,
                 "{}",
                 says(&world, &format!("wrong log after step {step}"))
             );
@@ -631,6 +685,13 @@ fn run(seed: u64, faults: Faults) -> bool {
         world.step(false);
     }
     assert!(world.settled(), "{}", says(&world, "no end"));
+    if world.has_returned_in_overlap && world.first_difference().is_some() {
+        assert!(
+            world.failure_of(0).is_some(),
+            "{}",
+            says(&world, "the writer went on behind a misplaced request")
+        );
+    }
     if let Some(poison) = world.poison {
         assert!(
             world.log.end() <= poison,
@@ -693,6 +754,7 @@ fn run(seed: u64, faults: Faults) -> bool {
             }
             Some(_) => {
                 let legitimate = world.foreign_at.is_some()
+                    || (world.has_returned_in_overlap && difference.is_some())
                     || (overfill_possible && (world.differed || difference.is_some()));
                 assert!(legitimate, "{}", says(&world, "FAILED without a reason"));
             }
@@ -721,21 +783,31 @@ fn run(seed: u64, faults: Faults) -> bool {
             says(&world, "went on behind a foreign record")
         );
     }
-    world.writers.iter().any(|writer| writer.failed.is_some())
+    world
+}
+
+/// Numbers of schedules.
+#[derive(Debug, Default)]
+struct Counts {
+    failed: u64,
+    overlapped: u64,
 }
 
 /// Runs this weather's share of the schedules.
-fn schedules(name: &str, faults: Faults) {
+fn schedules(name: &str, faults: Faults) -> Counts {
     let first: u64 = std::env::var("TRUEMIRROR_SEED")
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(1);
-    let failed = (first..first + SCHEDULES_EACH)
-        .filter(|seed| run(*seed, faults))
-        .count();
-    println!(
-        "{name}: {SCHEDULES_EACH} schedules from seed {first}, {failed} ended FAILED with a reason"
-    );
+
+    let mut counts = Counts::default();
+    for seed in first..first + SCHEDULES_EACH {
+        let world = run(seed, faults);
+        counts.failed += u64::from(world.writers.iter().any(|writer| writer.failed.is_some()));
+        counts.overlapped += u64::from(world.has_overlapped);
+    }
+    println!("{name}: {SCHEDULES_EACH} schedules from seed {first}, {counts:?}");
+    counts
 }
 
 const CALM: Faults = Faults {
@@ -749,6 +821,7 @@ const CALM: Faults = Faults {
     returning_leaders: false,
     deletions: false,
     shrinking_isr: false,
+    overlap: false,
 };
 
 /// Nothing of a dead connection is handled after the drain.

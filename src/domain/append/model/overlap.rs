@@ -1,6 +1,6 @@
 //! Shows why a transaction waits for the followers twice. It searches all orders of events for a
 //! writer that leaves out one wait or both, and so overlaps its requests with the replication. Must
-//! not use the append machine, which has both waits.
+//! not use the append machine.
 //!
 //! The writer has a better guard than a real one can have: at the moment of each request it knows
 //! the leader's epoch and log end, and whether its last request is decided. So no further read and
@@ -26,7 +26,7 @@ fn source_at(offset: i64) -> Content {
 /// The requests that wait until the log in front of them is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Waiting {
-    /// The rule of the append machine.
+    /// The usual rule of the append machine.
     Both,
     OnlyBatches,
     OnlyFillers,

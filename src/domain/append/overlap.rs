@@ -1,0 +1,138 @@
+//! The rule that lets requests overlap with the replication: the next request is sent as soon as
+//! the previous one is in the leader's log. Must not decide whether a partition needs this speed.
+//!
+//! A request that does not wait for the followers is misplaced in exactly one history: while it is
+//! in flight, its leader is deposed, truncates its log, and is elected again (`model/overlap.rs`).
+//! The broker cannot refuse it. These limits confine the damage to the last request in the log,
+//! where `unconfirmed.rs` finds it:
+//! - An overlap begins behind a replicated log, and belongs to one leader epoch.
+//! - Only one request is undecided at a time. A batch is decided by the offset in its response, and
+//!   fillers by the log end under that epoch.
+//! - Holes are narrow and close together, and few offsets are unreplicated.
+//!
+//! The overlap ends with the usual check that the log ends at the cursor and is replicated.
+
+use std::ops::Range;
+
+use super::filling::FillStep;
+use super::unconfirmed::{MAX_FILLERS, UnconfirmedOffsets};
+use super::{AppendMachine, Effect, FillResponse, Overlap, Phase};
+use crate::types::LeaderEpoch;
+
+/// The outcome of overlapped fillers at the leader. Their response comes later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverlappedFill {
+    /// The leader's log end, under the leader epoch of the overlap.
+    LogEndsAt(i64),
+    /// The request has certainly not left this process.
+    NotSent,
+    Unknown,
+}
+
+#[doc(hidden)]
+impl AppendMachine {
+    /// Like [`AppendMachine::fill`], but without a wait for the followers if the rule allows it.
+    /// `leader_epoch` is that of the broker which gets the request.
+    pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
+        let count = hole_end.saturating_sub(self.cursor);
+        let is_ready = self.phase == Phase::Ready && self.in_flight.is_empty() && self.has_fenced;
+        let may_follow = match self.overlap {
+            Some(_) => self.overlap_epoch() == Some(leader_epoch),
+            None => self.replicated_end >= self.cursor,
+        };
+        let is_small = (1..=MAX_FILLERS).contains(&count) && self.fits_overlap(hole_end);
+        if !(is_ready && may_follow && is_small) {
+            return self.fill(hole_end, false);
+        }
+
+        self.overlap = Some(Overlap {
+            leader_epoch,
+            is_closed: false,
+        });
+        self.undecided_end = Some(hole_end);
+        self.phase = Phase::Filling {
+            hole_end,
+            step: FillStep::Overlapped,
+            ends_early: false,
+        };
+        Effect::SendFillers {
+            producer_epoch: self.epoch,
+            count,
+        }
+    }
+
+    /// True from the first overlapped request until the log is replicated, or the machine resumes.
+    /// Meanwhile the driver answers [`Effect::SendFillers`] with [`Self::fillers_decided`].
+    pub fn is_overlapping(&self) -> bool {
+        self.overlap.is_some()
+    }
+
+    /// The only leader epoch to which an overlapped request may be sent; `None` if there is none.
+    pub fn overlap_epoch(&self) -> Option<LeaderEpoch> {
+        let overlap = self.overlap.filter(|overlap| !overlap.is_closed)?;
+        Some(overlap.leader_epoch)
+    }
+
+    /// The offsets at which an undecided overlapped request may be misplaced. After a doubt, only a
+    /// comparison with the source decides it.
+    pub fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
+        Some(UnconfirmedOffsets {
+            first_offset: self.replicated_end,
+            end_offset: self.undecided_end?,
+        })
+    }
+
+    pub fn fillers_decided(&mut self, outcome: OverlappedFill) -> Effect {
+        let Phase::Filling {
+            hole_end,
+            step: FillStep::Overlapped,
+            ends_early,
+        } = self.phase
+        else {
+            return Effect::None;
+        };
+
+        match outcome {
+            OverlappedFill::LogEndsAt(log_end) if log_end == hole_end => {
+                self.undecided_end = None;
+                self.filled_up_to(hole_end, hole_end, ends_early)
+            }
+            OverlappedFill::NotSent => {
+                self.undecided_end = None;
+                self.close_overlap();
+                self.phase = Phase::Filling {
+                    hole_end,
+                    step: FillStep::Checking {
+                        after_silence: true,
+                    },
+                    ends_early,
+                };
+                Effect::ReadEnd
+            }
+            OverlappedFill::LogEndsAt(_) | OverlappedFill::Unknown => {
+                self.may_have_late_requests = true;
+                self.resume_after_fill()
+            }
+        }
+    }
+
+    /// The response to overlapped fillers that the log end has shown at these `offsets`.
+    pub fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
+        // The success of several fillers can hide that some are not replicated.
+        let is_single = offsets.start.saturating_add(1) == offsets.end;
+        if response != FillResponse::Written {
+            self.close_overlap();
+        } else if is_single && self.is_overlapping() {
+            self.replicated_end = self.replicated_end.max(offsets.end);
+        }
+    }
+
+    /// False if the log that is being compared cannot have overlapped requests. They follow a
+    /// fence, which raises the producer epoch.
+    pub fn may_have_overlapped(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Comparing { entry, .. } if entry.is_none_or(|entry| entry.epoch.0 > 0)
+        )
+    }
+}

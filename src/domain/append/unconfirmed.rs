@@ -1,0 +1,140 @@
+//! Finds the offsets at which a copy may have a misplaced request, from the copy's log alone. So a
+//! new process finds them too, and needs neither stored state nor the source. Must not read a log.
+//!
+//! An overlapped request can only be misplaced as the first append after two elections, and its
+//! writer sends nothing further before a comparison. So it is the last request in the log, and its
+//! leader epoch is at least two above that of the batch in front of it.
+
+use std::fmt;
+
+use crate::types::LeaderEpoch;
+
+/// The most offsets that are unreplicated during an overlap.
+pub const MAX_OFFSETS: i64 = 1_000;
+
+/// The widest hole of an overlap.
+pub(super) const MAX_FILLERS: i64 = 32;
+
+/// The most batches between two holes of an overlap.
+pub(super) const MAX_BATCHES: usize = 32;
+
+/// The elections that misplace a request: one deposes its leader, and one brings the leader back.
+pub const ELECTIONS: i32 = 2;
+
+/// Offsets of a copy that only a comparison with the source can confirm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnconfirmedOffsets {
+    pub first_offset: i64,
+    pub end_offset: i64,
+}
+
+impl fmt::Display for UnconfirmedOffsets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let first = self.first_offset;
+        match self.end_offset.saturating_sub(1) {
+            last if last > first => write!(f, "offsets {first} to {last}"),
+            _ => write!(f, "offset {first}"),
+        }
+    }
+}
+
+/// A batch that truemirror has written.
+#[derive(Clone, Copy, Debug)]
+pub struct TailBatch {
+    pub first_offset: i64,
+    pub end_offset: i64,
+    pub leader_epoch: LeaderEpoch,
+    pub is_control: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TailFinding {
+    Confirmed,
+    Unconfirmed(UnconfirmedOffsets),
+    /// The batch in front of these batches is needed. If the log has lost it, the last request may
+    /// be misplaced at the given offsets.
+    NeedsEarlierBatch(Option<UnconfirmedOffsets>),
+}
+
+/// Judges the last batches of a log, the newest first.
+pub fn judge_tail(batches: &[TailBatch]) -> TailFinding {
+    let mut epochs = batches.chunk_by(|later, earlier| later.leader_epoch == earlier.leader_epoch);
+    let Some(of_last_epoch @ [last, ..]) = epochs.next() else {
+        return TailFinding::NeedsEarlierBatch(None);
+    };
+
+    let offsets = UnconfirmedOffsets {
+        first_offset: of_last_epoch.last().unwrap_or(last).first_offset,
+        end_offset: last.end_offset,
+    };
+    let count = offsets.end_offset.saturating_sub(offsets.first_offset);
+    let is_one_request = match of_last_epoch {
+        [_] => count <= MAX_OFFSETS,
+        several => count <= MAX_FILLERS && several.iter().all(|batch| batch.is_control),
+    };
+    if !is_one_request {
+        return TailFinding::Confirmed;
+    }
+
+    let Some(earlier @ [previous, ..]) = batches.get(of_last_epoch.len()..) else {
+        return TailFinding::NeedsEarlierBatch(None);
+    };
+    if last.leader_epoch.0.saturating_sub(previous.leader_epoch.0) < ELECTIONS {
+        return TailFinding::Confirmed;
+    }
+
+    // A quiet partition often has a single batch behind two elections, but it has not overlapped
+    // unless a hole is near.
+    if earlier.iter().any(|batch| batch.is_control) {
+        TailFinding::Unconfirmed(offsets)
+    } else if earlier.len() > MAX_BATCHES {
+        TailFinding::Confirmed
+    } else {
+        TailFinding::NeedsEarlierBatch(Some(offsets))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `b` is a batch and `c` a control record, each of one offset. `|` is an election.
+    fn judge(log: &str) -> TailFinding {
+        let mut batches = Vec::new();
+        for (epoch, kinds) in (0..).zip(log.split('|')) {
+            for kind in kinds.chars() {
+                let first_offset = i64::try_from(batches.len()).unwrap();
+                batches.push(TailBatch {
+                    first_offset,
+                    end_offset: first_offset + 1,
+                    leader_epoch: LeaderEpoch(epoch),
+                    is_control: kind == 'c',
+                });
+            }
+        }
+        batches.reverse();
+        judge_tail(&batches)
+    }
+
+    #[test]
+    fn a_single_request_behind_two_elections_is_unconfirmed() {
+        for (log, wanted) in [
+            ("bcb||b", "offset 3"),
+            ("bc||c", "offset 2"),
+            ("bc|||ccc", "offsets 2 to 4"),
+        ] {
+            let TailFinding::Unconfirmed(offsets) = judge(log) else {
+                panic!("{log} is confirmed");
+            };
+            assert_eq!(offsets.to_string(), wanted);
+        }
+    }
+
+    #[test]
+    fn one_election_a_second_request_and_a_log_without_holes_leave_no_doubt() {
+        let without_holes = "b".repeat(MAX_BATCHES + 1) + "||b";
+        for log in ["bcbc", "bcb|b", "bc||bc", "bc||bb", &without_holes] {
+            assert_eq!(judge(log), TailFinding::Confirmed, "{log}");
+        }
+    }
+}
