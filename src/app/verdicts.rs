@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::timeout;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::failover::observation::Observations;
@@ -52,7 +53,7 @@ impl View {
         let call = self
             .inspections
             .call(address, &request, 3 * LONGEST_TIMEOUT);
-        let response = tokio::time::timeout(limit, call).await.ok()?.ok()?;
+        let response = timeout(limit, call).await.ok()?.ok()?;
         serde_json::from_slice(&response.report).ok()
     }
 
@@ -164,10 +165,13 @@ impl View {
         limit: Duration,
         occasion: Occasion,
     ) -> Vec<Verdict> {
-        let observations = if depth == Depth::Lag {
-            mirror.owners.observe().await
-        } else {
-            Observations::new()
+        let observations = match depth {
+            Depth::Names | Depth::Contact => Observations::new(),
+            // A failover must not wait for a silent process. Its result has the observations too.
+            Depth::Findings => timeout(limit / 4, mirror.owners.observe())
+                .await
+                .unwrap_or_default(),
+            Depth::Lag => mirror.owners.observe().await,
         };
         let runs_jobs = self.states.coordinates(&mirror.configured.name);
         let measured = Measured {

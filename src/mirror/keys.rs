@@ -41,6 +41,16 @@ impl LaneKey {
     pub(crate) const fn for_fills(broker: BrokerId) -> Self {
         Self { broker, number: 3 }
     }
+
+    /// The lane for overlapped batches. They must not queue behind a request that waits for the
+    /// followers.
+    pub(crate) const fn for_overlap(broker: BrokerId) -> Self {
+        Self { broker, number: 4 }
+    }
+
+    pub(crate) fn is_for_overlap(self) -> bool {
+        self == Self::for_overlap(self.broker)
+    }
 }
 
 /// The key of a connection for control batches.

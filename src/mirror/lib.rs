@@ -57,6 +57,7 @@ use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRAT
 use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::Side;
 
+use self::append::OverlappedMarkers;
 use self::append::{Appenders, Markers, Reads};
 use self::bulk::Bulks;
 use self::changes::Changes;
@@ -103,6 +104,7 @@ struct Mirror {
     fetchers: Fetchers,
     appenders: Appenders,
     markers: Markers,
+    overlapped_markers: OverlappedMarkers,
     reads: Reads,
     state_reader: StateReader,
     state_writer: StateWriter,
@@ -146,6 +148,7 @@ impl Mirror {
             fetchers,
             appenders,
             markers: Markers::default(),
+            overlapped_markers: OverlappedMarkers::default(),
             reads: Reads::default(),
             state_reader: StateReader::default(),
             state_writer: StateWriter::default(),
@@ -278,6 +281,7 @@ impl Mirror {
             self.reads.send(cx, effects);
             self.stops.send(cx, effects);
             self.markers.send(partitions, cx, effects);
+            self.overlapped_markers.send(partitions, cx, effects);
             self.aligner.send(partitions, cx, effects);
             self.bulks.send(partitions, cx, effects);
             self.appenders.send(partitions, memory, cx, effects);
@@ -444,6 +448,13 @@ impl Mirror {
                 Effect::SendFillers {
                     producer_epoch,
                     count,
+                } if partition.machine().is_overlapping() => {
+                    self.overlapped_markers
+                        .queue(partition, producer_epoch, count, cx, effects)
+                }
+                Effect::SendFillers {
+                    producer_epoch,
+                    count,
                 } => self
                     .markers
                     .queue(partition, producer_epoch, count, cx, effects),
@@ -510,9 +521,13 @@ impl Mirror {
                     self.log_end_read(tag, end);
                 }
             }
-            Response::Watermarks(broker, watermarks) => {
+            Response::Watermarks {
+                broker,
+                watermarks,
+                took,
+            } => {
                 self.reads
-                    .watermarks_read(broker, &watermarks, partitions, effects);
+                    .watermarks_read(broker, &watermarks, took, partitions, effects);
                 self.run_actions();
                 let keys: Vec<_> = watermarks.iter().map(|(tag, _)| tag.key).collect();
                 retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
@@ -520,6 +535,12 @@ impl Mirror {
             Response::Filled(lane, responses) => self
                 .markers
                 .filled(lane, responses, partitions, cx, effects),
+            Response::FillersDecided(decided) => self
+                .overlapped_markers
+                .decided(decided, partitions, cx, effects),
+            Response::FillersAnswered(answered) => {
+                self.overlapped_markers.answered(answered, partitions)
+            }
             Response::Aligned {
                 pair,
                 tag,
@@ -629,6 +650,9 @@ impl Mirror {
                 producer_id,
             } => {
                 append::foreign_writer_read(partition, offset, &reason, producer_id, cx, effects);
+            }
+            PartitionResponse::Tail { end, unconfirmed } => {
+                compare::tail_read(partition, end, unconfirmed, effects)
             }
             PartitionResponse::SourceLog { offset, log } => {
                 fetch::source_log_read(partition, offset, log, cx, effects)

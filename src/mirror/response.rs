@@ -5,7 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use truemirror_coordinator::{Unavailable, WriteResponse};
+use truemirror_domain::append::OverlappedFill;
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{BulkRequestError, Checked, SourceEnds, Undecided};
@@ -19,6 +22,7 @@ use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::offsets::PartitionError;
 use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetcher};
+use truemirror_kafka::records::reader::ReadError;
 use truemirror_kafka::records::replica::ReplicaError;
 use truemirror_takeover::TakeoverError;
 use truemirror_verify::PartitionReport;
@@ -59,8 +63,14 @@ pub(crate) enum Response {
     Pinged(LaneKey, Option<Duration>),
     Others(OthersResponse),
     LogEnds(Vec<(Tag, Option<EndRead>)>),
-    Watermarks(BrokerId, Vec<(Tag, i64)>),
+    Watermarks {
+        broker: BrokerId,
+        watermarks: Vec<(Tag, i64)>,
+        took: Duration,
+    },
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
+    FillersDecided(DecidedFillers),
+    FillersAnswered(AnsweredFillers),
     Aligned {
         pair: FetcherKey,
         tag: Tag,
@@ -109,6 +119,11 @@ pub(crate) enum PartitionResponse {
         reason: String,
         producer_id: Option<ProducerId>,
     },
+    /// The offsets at the `end` of the copy at which a request may be misplaced.
+    Tail {
+        end: i64,
+        unconfirmed: Result<Option<UnconfirmedOffsets>, Box<ReadError>>,
+    },
     /// The source's log, after the source has refused `offset` as out of range.
     SourceLog {
         offset: i64,
@@ -132,6 +147,21 @@ pub(crate) enum PartitionResponse {
     Trimmed(Result<i64, Option<PartitionError>>),
     OpenTransaction(OpenTransaction),
     Undecided(Option<Undecided>),
+}
+
+/// The leader's log has shown the overlapped fillers of a request, or has failed to.
+pub(crate) struct DecidedFillers {
+    pub(crate) broker: BrokerId,
+    pub(crate) outcomes: Vec<(Tag, OverlappedFill)>,
+    pub(crate) response: BoxFuture<'static, AnsweredFillers>,
+}
+
+/// The response to overlapped fillers, which frees their connection.
+pub(crate) struct AnsweredFillers {
+    pub(crate) broker: BrokerId,
+    pub(crate) connection: u8,
+    /// The holes that the log has shown as filled.
+    pub(crate) holes: Vec<(Tag, Range<i64>, FillResponse)>,
 }
 
 /// A write to the state topic that has ended.

@@ -41,6 +41,7 @@ mod standby_start;
 mod stop_verdict;
 mod tasks;
 mod topics;
+mod unconfirmed;
 mod verdict;
 mod view;
 mod words;

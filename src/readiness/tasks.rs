@@ -35,6 +35,7 @@ impl MirrorView<'_> {
         findings.extend(self.running_stop());
         findings.extend(self.shortfall(incomplete_topics.unwrap_or_default()));
         findings.extend(incomplete);
+        findings.extend(self.unconfirmed_offsets());
         findings.extend(self.commits_ahead());
         findings.extend(self.late_records_finding(&records));
         findings.extend(self.missing_records());

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
@@ -27,6 +28,7 @@ use super::sides::Sides;
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
 use super::zip::{DESTINATION, ZipEvent, ZipReader};
 use crate::comparer::Comparer;
+use crate::misplaced::is_misplaced;
 
 /// Equal records of this size at the end of both logs are enough.
 const PROOF_BYTES: usize = 64 << 10;
@@ -51,6 +53,8 @@ pub struct Request {
     pub is_stopping: bool,
     /// True during a bulk fill. The destination may then have fillers in place of holes.
     pub has_bulk_fillers: bool,
+    /// The last request in the destination's log, if it may be misplaced.
+    pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
 /// The result of a comparison.
@@ -60,6 +64,8 @@ pub enum Alignment {
     Equal(EqualLogs),
     /// The destination differs.
     Differs(AlignFailure),
+    /// The unconfirmed request belongs at other offsets.
+    Misplaced(UnconfirmedOffsets),
     /// The partition ends at `offset` as it was stopped, but clients use another partition of the
     /// topic.
     InUse { offset: i64, reason: String },
@@ -129,6 +135,16 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
         Ok(bounds) => bounds,
         Err(error) => return Alignment::Unavailable(chain(&error).to_string()),
     };
+
+    if let Some(offsets) = request.unconfirmed
+        && offsets.first_offset >= bounds.destination_log_start_offset
+    {
+        match is_misplaced(&request.sides.source, &request.sides.destination, offsets).await {
+            Ok(false) => {}
+            Ok(true) => return Alignment::Misplaced(offsets),
+            Err(error) => return Alignment::Unavailable(chain(&error).to_string()),
+        }
+    }
 
     let failure = match request.compare(bounds).await {
         Ok(equal_logs) => return Alignment::Equal(equal_logs),

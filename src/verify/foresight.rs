@@ -55,6 +55,7 @@ impl BothTopics<'_> {
             stopped_ends: stopped_ends(common, policy),
             is_stopping: false,
             has_bulk_fillers: state.fill_stage.needs_cleaner(),
+            unconfirmed: None,
         };
 
         let bounds = read_bounds(

@@ -15,6 +15,7 @@ mod ends;
 mod foresight;
 mod guarantees;
 pub mod last_record;
+pub mod misplaced;
 mod partition;
 mod pass;
 mod report;

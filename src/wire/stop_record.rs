@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::state_topic::stop::{
     Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
 };
@@ -50,6 +51,33 @@ wire_struct! {
         decided_records: i64 [0..],
         open_transactions: i32 [0..],
         age_ms: i64 [0..],
+    }
+    tagged {
+        0 => unconfirmed: UnconfirmedFields [0..],
+    }
+}
+
+wire_struct! {
+    /// An empty range stands for no offsets.
+    pub struct UnconfirmedFields {
+        first_offset: i64 [0..],
+        end_offset: i64 [0..],
+    }
+}
+
+impl UnconfirmedFields {
+    pub(crate) fn of(offsets: Option<UnconfirmedOffsets>) -> Self {
+        offsets.map_or_else(Self::default, |offsets| Self {
+            first_offset: offsets.first_offset,
+            end_offset: offsets.end_offset,
+        })
+    }
+
+    pub(crate) fn offsets(&self) -> Option<UnconfirmedOffsets> {
+        (self.first_offset < self.end_offset).then_some(UnconfirmedOffsets {
+            first_offset: self.first_offset,
+            end_offset: self.end_offset,
+        })
     }
 }
 
@@ -134,6 +162,7 @@ impl StoppedPartitionFields {
             decided_records: partition.decided_records,
             open_transactions: partition.open_transactions,
             age_ms: age_to_millis(partition.age),
+            unconfirmed: UnconfirmedFields::of(partition.unconfirmed),
         }
     }
 
@@ -150,6 +179,7 @@ impl StoppedPartitionFields {
             decided_records: self.decided_records,
             open_transactions: self.open_transactions,
             age: age_of_millis(self.age_ms),
+            unconfirmed: self.unconfirmed.offsets(),
         }
     }
 }

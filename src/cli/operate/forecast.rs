@@ -131,7 +131,13 @@ fn observations_of_lags(
         for partition in &topic.partitions {
             let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
             let age = known_duration(partition.lag_ms);
-            observations.insert(name, Observation { age, stop: None });
+            observations.insert(
+                name,
+                Observation {
+                    age,
+                    ..Observation::default()
+                },
+            );
         }
     }
 
@@ -712,7 +718,7 @@ mod tests {
         let observations = ages.map(|(topic, index, age_ms)| {
             let observation = Observation {
                 age: Some(Duration::from_millis(age_ms)),
-                stop: None,
+                ..Observation::default()
             };
             (TopicPartition::new(topic, index), observation)
         });

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,8 @@ struct PartitionJson<'r> {
     source_end_offset: Option<i64>,
     ending: &'static str,
     open_transactions: i32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<Range<i64>>,
     loss: LossReport,
 }
 
@@ -275,6 +278,10 @@ impl Results {
             source_end_offset: partition.stopped.source_end_offset,
             ending: ending_name(partition.stopped.ending),
             open_transactions: partition.stopped.open_transactions,
+            unconfirmed: partition
+                .stopped
+                .unconfirmed
+                .map(|offsets| offsets.first_offset..offsets.end_offset),
             loss: partition.stopped.loss().into(),
         });
         ResultJson {
@@ -310,6 +317,7 @@ fn has_own_facts(stopped: &StoppedPartition) -> bool {
         || stopped.least_records > 0
         || stopped.most_records.is_some()
         || stopped.open_transactions > 0
+        || stopped.unconfirmed.is_some()
 }
 
 fn partition_line(partition: &NamedPartition<'_>) -> String {
@@ -335,6 +343,11 @@ fn partition_line(partition: &NamedPartition<'_>) -> String {
     if let Ok(count @ 1..) = usize::try_from(stopped.open_transactions) {
         let transactions = counted(count, "open transaction");
         line.push_str(&format!("; the copy leaves out {transactions}"));
+    }
+    if let Some(offsets) = stopped.unconfirmed {
+        line.push_str(&format!(
+            "; a record may be missing or shifted at {offsets}"
+        ));
     }
     line
 }

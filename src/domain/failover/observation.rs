@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::append::unconfirmed::UnconfirmedOffsets;
 use crate::state_topic::stop::StoppedPartition;
 use crate::types::TopicPartition;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
     /// The time since the copy last had every offset below the source's high watermark. `None`
     /// until this owner has seen such a moment: its own start says nothing about older records.
     pub age: Option<Duration>,
     /// How this owner has stopped the partition.
     pub stop: Option<StoppedPartition>,
+    /// The last offsets of the copy, while they wait for a comparison with the source.
+    pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
 /// A partition without an entry has no owner that answers.

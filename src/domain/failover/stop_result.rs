@@ -35,6 +35,7 @@ impl StoppedPartition {
             decided_records: 0,
             open_transactions: 0,
             age: None,
+            unconfirmed: None,
         }
     }
 
@@ -83,11 +84,17 @@ impl StoppedPartition {
     }
 
     /// Orders partitions by the records that they are known to lack, and then by those that they
-    /// may lack.
+    /// may lack. Unconfirmed offsets come above both, so that no abridged list leaves them out.
     pub fn gravity(&self) -> impl Ord + use<> {
         let known = self.least_records.max(self.decided_records);
         let possible = self.most_records.unwrap_or(i64::MAX);
-        (known, possible, self.open_transactions, self.age)
+        (
+            self.unconfirmed.is_some(),
+            known,
+            possible,
+            self.open_transactions,
+            self.age,
+        )
     }
 
     pub fn loss(&self) -> Loss {
@@ -111,7 +118,7 @@ impl StoppedPartition {
 
     /// True if the copy lacks records, or may lack some.
     pub fn falls_short(&self) -> bool {
-        self.most_records != Some(0) || self.open_transactions > 0
+        self.most_records != Some(0) || self.open_transactions > 0 || self.unconfirmed.is_some()
     }
 }
 

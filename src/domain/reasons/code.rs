@@ -91,6 +91,8 @@ codes! {
     SyncFailed = "sync-failed",
     SwitchRuns = "switch-runs",
     SlowTransactions = "slow-transactions",
+    MisplacedAppend = "misplaced-append",
+    UnconfirmedOffsets = "unconfirmed-offsets",
     PrefixChanged = "prefix-changed",
     LateStart = "late-start",
     StandbyStartsLate = "standby-starts-late",

@@ -278,7 +278,7 @@ impl Code {
                 loss: LossEffect::Unknown,
                 ..usual
             },
-            Self::LateStart | Self::CommitsAhead => Rules {
+            Self::LateStart | Self::CommitsAhead | Self::UnconfirmedOffsets => Rules {
                 in_failover: InFailover::Warns,
                 ..usual
             },
@@ -350,6 +350,7 @@ impl Code {
             Self::RecordsMissing
             | Self::OldFormat
             | Self::RecordsDiffer
+            | Self::MisplacedAppend
             | Self::CopyRecordsDeleted
             | Self::DestinationAhead
             | Self::SourceLogReplaced

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::append::unconfirmed::UnconfirmedOffsets;
+
 /// A stop that an operator has ordered. A switch needs no such note, because it compares both logs
 /// before it stops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +61,8 @@ pub struct StoppedPartition {
     pub open_transactions: i32,
     /// The time from the last moment at which the copy had every offset of the source to the stop.
     pub age: Option<Duration>,
+    /// Offsets of the log that do not count as copied, because a request may be misplaced there.
+    pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
 /// Why a copy ends where it does.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::overlap::HoleTimes;
 use crate::fill::{HOLE_TIME, Method, Stretch, scaled};
 
 /// The speed of the source is measured over this time.
@@ -51,11 +52,16 @@ impl Rates {
         )
     }
 
-    pub const fn remedy(method: Method) -> &'static str {
+    /// `may_overlap` is false if the configuration forbids an overlap.
+    pub const fn remedy(method: Method, may_overlap: bool) -> &'static str {
         match method {
             Method::Takeover => {
                 "takeovers limit the lag; for fewer of them, let the producers commit less often \
                  (commit.interval.ms)"
+            }
+            Method::Append | Method::ControlRecords if !may_overlap => {
+                "let the producers commit less often (commit.interval.ms), set \
+                 mirror.fill.method = \"takeover\", or remove mirror.append.acks = \"all\""
             }
             Method::Append | Method::ControlRecords => {
                 "let the producers commit less often (commit.interval.ms), or set \
@@ -65,11 +71,20 @@ impl Rates {
     }
 }
 
+/// Whether the requests of a hole wait for the followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waits {
+    Both,
+    Neither,
+}
+
 /// The measured speeds of one partition. Times count from any fixed moment.
 #[derive(Clone, Copy, Debug)]
 pub struct HolePace {
+    /// The average of the recent holes, overlapped or not.
     hole_time: Duration,
-    sent_at: Option<Duration>,
+    times: HoleTimes,
+    sent: Option<(Duration, Waits)>,
     window: Option<Window>,
     last_growth: Growth,
     source_end: i64,
@@ -94,7 +109,11 @@ impl Default for HolePace {
     fn default() -> Self {
         Self {
             hole_time: HOLE_TIME,
-            sent_at: None,
+            times: HoleTimes {
+                with_waits: HOLE_TIME,
+                leader_response: Duration::MAX,
+            },
+            sent: None,
             window: None,
             last_growth: Growth::default(),
             source_end: 0,
@@ -104,19 +123,29 @@ impl Default for HolePace {
 
 impl HolePace {
     /// The control records of a narrow hole wait for their request.
-    pub fn sent(&mut self, now: Duration) {
-        self.sent_at = Some(now);
+    pub fn sent(&mut self, now: Duration, waits: Waits) {
+        self.sent = Some((now, waits));
+    }
+
+    /// Takes the time of a request that needs no follower. A single slow response counts little.
+    pub fn leader_responded(&mut self, took: Duration) {
+        let limit = self.times.leader_response.saturating_add(HOLE_TIME / 4);
+        self.times.leader_response = took.min(limit);
+    }
+
+    pub fn times(&self) -> HoleTimes {
+        self.times
     }
 
     /// Takes their response. True at the end of a window.
     pub fn written(&mut self, now: Duration, source_end: i64) -> bool {
-        if let Some(sent_at) = self.sent_at.take() {
-            // The batch in front takes as long. A single pause of a broker counts little.
-            let sample = now
-                .saturating_sub(sent_at)
-                .saturating_mul(2)
-                .min(self.hole_time.max(HOLE_TIME).saturating_mul(4));
-            self.hole_time = self.hole_time.saturating_mul(31).saturating_add(sample) / 32;
+        if let Some((sent_at, waits)) = self.sent.take() {
+            // The batch in front takes as long.
+            let sample = now.saturating_sub(sent_at).saturating_mul(2);
+            self.hole_time = average(self.hole_time, sample);
+            if waits == Waits::Both {
+                self.times.with_waits = average(self.times.with_waits, sample);
+            }
         }
 
         let new_window = Window {
@@ -161,6 +190,12 @@ impl HolePace {
     }
 }
 
+/// A moving average in which a single pause of a broker counts little.
+fn average(so_far: Duration, sample: Duration) -> Duration {
+    let sample = sample.min(so_far.max(HOLE_TIME).saturating_mul(4));
+    so_far.saturating_mul(31).saturating_add(sample) / 32
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,7 +207,7 @@ mod tests {
         let mut pace = HolePace::default();
         for step in 0..2_000_u32 {
             let now = Duration::from_millis(10) * step;
-            pace.sent(now);
+            pace.sent(now, Waits::Both);
             pace.written(
                 now + Duration::from_millis(5),
                 i64::from(step / 200) * 7_200,
@@ -193,6 +228,28 @@ mod tests {
     }
 
     #[test]
+    fn estimates_follow_an_overlap_and_its_cause_stays_known() {
+        let mut pace = HolePace::default();
+        for (waits, micros) in [(Waits::Both, 5_000), (Waits::Neither, 500)] {
+            for _ in 0..500 {
+                pace.sent(Duration::ZERO, waits);
+                pace.written(Duration::from_micros(micros), 0);
+            }
+        }
+        let stretch = Stretch {
+            kind: Kind::Holes,
+            missing: 3_000,
+            holes: 3_000,
+        };
+        assert_eq!(pace.time_for(stretch).as_secs(), 3);
+
+        assert!(!pace.times().are_followers_the_cause());
+        pace.leader_responded(Duration::from_micros(300));
+        pace.leader_responded(Duration::from_millis(900));
+        assert!(pace.times().are_followers_the_cause());
+    }
+
+    #[test]
     fn only_a_source_that_is_faster_than_the_destination_is_named() {
         // A hole takes 10 ms, and a transaction has 6 offsets.
         for (offsets_in_10_ms, holes, wanted) in [
@@ -204,7 +261,7 @@ mod tests {
             let mut pace = HolePace::default();
             for step in 0..1_000_u32 {
                 let now = Duration::from_millis(10) * step;
-                pace.sent(now);
+                pace.sent(now, Waits::Both);
                 pace.written(
                     now + Duration::from_millis(if step == 600 { 900 } else { 5 }),
                     i64::from(step) * offsets_in_10_ms,

@@ -7,4 +7,5 @@ pub mod joining;
 pub mod lag;
 pub mod memory_need;
 pub mod other_producers;
+pub mod overlap;
 pub mod rate_limit;

@@ -40,8 +40,11 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let end_offset = hole
         .end_offset
         .min(hole.first_offset.saturating_add(CONTROL_STEP));
-    partition.drive(effects, |machine| {
-        machine.fill(end_offset, is_first || is_gap)
+    let must_check = is_first || is_gap;
+    let overlap_epoch = partition.choose_overlap(cx).filter(|_| !must_check);
+    partition.drive(effects, |machine| match overlap_epoch {
+        Some(leader_epoch) => machine.fill_overlapped(end_offset, leader_epoch),
+        None => machine.fill(end_offset, must_check),
     });
 
     if partition.machine().is_filling() {

@@ -7,6 +7,7 @@ use tracing::debug;
 use truemirror_config::Acks;
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::OverlapLane;
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::Connection;
 
@@ -113,8 +114,18 @@ impl ProduceLane {
     /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for
     /// the followers. The next batches share one request behind it.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
+        // An overlapped batch must not age in the connection, where nobody can take it back.
+        if self.key.is_for_overlap() {
+            return self.in_flight == 0;
+        }
+
         let is_for_holes = cx.parts.config.append.acks == Acks::Leader && self.key.number > 0;
         self.in_flight < DEPTH && !(is_for_holes && self.replicating > 0)
+    }
+
+    pub(super) fn is_throttled(&self) -> bool {
+        let connection = self.connection.as_ref();
+        connection.is_some_and(|connection| connection.throttled_until().is_some())
     }
 
     /// The connection, if partitions wait for it. Connects if there is none.
@@ -128,7 +139,11 @@ impl ProduceLane {
             let cluster = cx.parts.destination.clone();
             let key = self.key;
             effects.send(async move {
-                let connection = cluster.broker(key.broker, Lane::Produce(key.number)).await;
+                let connection = if key.is_for_overlap() {
+                    cluster.for_overlap(key.broker, OverlapLane::Batches).await
+                } else {
+                    cluster.broker(key.broker, Lane::Produce(key.number)).await
+                };
                 Response::Connected(key, connection)
             });
         }

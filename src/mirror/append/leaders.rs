@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::append::{AppendMachine, Response, ResumeCause};
+use truemirror_domain::throughput::overlap::Setback;
 
 use crate::context::Context;
 use crate::effects::{Effects, Timer};
@@ -61,5 +62,9 @@ pub(crate) fn resumed(partition: &mut Partition, cursor: i64, cx: &Context, effe
         cause,
         "resumed"
     );
+
+    if partition.machine().resume_cause() != ResumeCause::Started {
+        partition.pause_overlap(Setback::Resume, cx);
+    }
     partition.position(cursor, cx, effects);
 }

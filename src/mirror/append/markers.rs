@@ -34,14 +34,39 @@ const FEW: i64 = 50;
 
 /// The control batches that one partition needs.
 #[derive(Clone, Debug)]
-struct Fillers {
-    tag: Tag,
+pub(super) struct Fillers {
+    pub(super) tag: Tag,
     permit: Permit,
-    partition: TopicPartition,
+    pub(super) partition: TopicPartition,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     /// The number of control batches.
-    count: i64,
+    pub(super) count: i64,
+}
+
+impl Fillers {
+    /// From now on the partition counts these control batches as sent.
+    pub(super) fn begin(
+        partition: &mut Partition,
+        producer_epoch: ProducerEpoch,
+        count: i64,
+        cx: &Context,
+    ) -> Self {
+        let end = partition.machine().acknowledged_end().saturating_add(count);
+        partition.late_requests_mut().sent(end, Instant::now());
+        if count <= FEW {
+            partition.hole_sent(cx);
+        }
+
+        Self {
+            tag: partition.tag(),
+            permit: partition.permit(cx),
+            partition: partition.name().clone(),
+            producer_id: partition.machine().producer_id(),
+            producer_epoch,
+            count,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -69,24 +94,11 @@ impl Markers {
             return partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
         };
 
-        let end = partition.machine().acknowledged_end().saturating_add(count);
-        partition.late_requests_mut().sent(end, Instant::now());
-        if count <= FEW {
-            partition.hole_sent(cx);
-        }
-
         let lane = MarkerLane {
             broker,
             is_wide: count > FEW,
         };
-        let fillers = Fillers {
-            tag: partition.tag(),
-            permit: partition.permit(cx),
-            partition: partition.name().clone(),
-            producer_id: partition.machine().producer_id(),
-            producer_epoch,
-            count,
-        };
+        let fillers = Fillers::begin(partition, producer_epoch, count, cx);
         let queue = self.lanes.entry(lane).or_default();
         queue.waiting.push_back(fillers);
     }
@@ -209,9 +221,9 @@ fn without_response(error: &RequestError) -> FillResponse {
 }
 
 /// The request leaves out fillers whose permit has ended.
-fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
+pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteTxnMarkersRequest {
     let permitted = sent
-        .iter()
+        .into_iter()
         .filter(|fillers| fillers.permit.holds(&fillers.partition));
     let markers = permitted.flat_map(|fillers| {
         let marker = WritableTxnMarker {
@@ -234,9 +246,12 @@ fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
 /// Sorts a response by the partitions that were sent. The broker gives one result for each producer
 /// id and partition, however many markers there were. For a partition that the response leaves out,
 /// the outcome is unknown.
-fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillResponse> {
+pub(super) fn responses<'f>(
+    sent: impl IntoIterator<Item = &'f Fillers>,
+    response: &WriteTxnMarkersResponse,
+) -> Vec<FillResponse> {
     let mut codes: FxHashMap<(ProducerId, &str, i32), ErrorCode> =
-        FxHashMap::with_capacity_and_hasher(sent.len(), FxBuildHasher);
+        FxHashMap::with_capacity_and_hasher(response.markers.len(), FxBuildHasher);
     for marker in &response.markers {
         for topic in &marker.topics {
             for partition in &topic.partitions {
@@ -263,7 +278,7 @@ fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillRe
             Some(code) => FillResponse::Error(code.0),
         }
     };
-    sent.iter().map(outcome).collect()
+    sent.into_iter().map(outcome).collect()
 }
 
 #[cfg(test)]

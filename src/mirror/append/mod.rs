@@ -10,6 +10,7 @@ mod lane;
 mod leaders;
 mod markers;
 mod other_producers;
+mod overlap;
 mod produce;
 mod reads;
 
@@ -30,6 +31,7 @@ pub(super) use self::errors::{failed, foreign_writer_read};
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
+pub(super) use self::overlap::OverlappedMarkers;
 use self::produce::{Draft, Jobs, REQUEST_BYTES};
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
 use super::bulk;

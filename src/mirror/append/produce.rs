@@ -9,6 +9,8 @@ use tracing::debug;
 use truemirror_config::Acks;
 use truemirror_domain::append::{self, AppendMachine};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::throughput::overlap::DEADLINE;
+use truemirror_domain::throughput::overlap::Setback;
 use truemirror_domain::types::{BrokerId, TopicId};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::records::append::classify;
@@ -24,6 +26,7 @@ use super::lane::ProduceLane;
 use crate::bulk::{Encoder, FrontAction, prepare_front};
 use crate::context::Context;
 use crate::effects::Effects;
+use crate::effects::PartitionAction;
 use crate::keys::{LaneKey, PartitionKey};
 use crate::memory::Memory;
 use crate::partition::{Entry, Partition, Partitions};
@@ -71,6 +74,7 @@ pub(super) fn draft(
     let append_right = cx.ownership.append_right();
     // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
+    let is_throttled = lane.is_throttled();
     let has_admitted_batch = |partition: &Partition| {
         let span = partition.queue().next_span();
         span.is_some_and(|span| partition.machine().admits(&span, now_ms))
@@ -103,8 +107,10 @@ pub(super) fn draft(
         if !partition.destination_mut().unlist(broker) || !is_open_for(partition, broker, cx) {
             continue;
         }
-        if partition.destination().lane_losses() != lane.losses() {
-            partition.drive(effects, AppendMachine::leader_moved);
+        if is_throttled {
+            partition.pause_overlap(Setback::Delay, cx);
+        }
+        if !may_use(lane, partition, effects) {
             continue;
         }
 
@@ -138,12 +144,11 @@ pub(super) fn draft(
             continue;
         };
 
-        // A batch in front of a hole can ask for acks=all, because the hole waits for the high
-        // watermark in any case.
-        let precedes_hole =
-            || partition.destination().has_holes() && partition.queue().hole_follows();
-        let wants_acks_all = cx.parts.config.append.acks == Acks::All || precedes_hole();
-        match partition.append(&span, wants_acks_all, now_ms) {
+        if partition.machine().is_overlapping() {
+            // If the overlap pauses, the machine checks the log instead of taking the batch.
+            partition.continue_overlap(cx);
+        }
+        match partition.append(&span, wants_acks_all(partition, cx), now_ms) {
             Ok(send) => {
                 let request = if send.acks_all {
                     &mut draft.replicated
@@ -167,6 +172,30 @@ pub(super) fn draft(
         lane.list(partition);
     });
     draft
+}
+
+/// False if the partition must move to another lane, or resume first.
+fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects) -> bool {
+    let is_overlapping = partition.machine().is_overlapping();
+    if is_overlapping != lane.key().is_for_overlap() {
+        effects.schedule(partition.key(), PartitionAction::Append);
+        return false;
+    }
+
+    // An overlap has just seen the leader's log, so an earlier loss of its connection is harmless.
+    if !is_overlapping && partition.destination().lane_losses() != lane.losses() {
+        partition.drive(effects, AppendMachine::leader_moved);
+        return false;
+    }
+    true
+}
+
+fn wants_acks_all(partition: &Partition, cx: &Context) -> bool {
+    // Without an overlap, a hole waits for the high watermark in any case.
+    let precedes_wait = partition.destination().has_holes()
+        && partition.queue().hole_follows()
+        && !partition.machine().is_overlapping();
+    cx.parts.config.append.acks == Acks::All || precedes_wait
 }
 
 /// True if the partition may append now, and `broker` is still its leader.
@@ -248,7 +277,12 @@ impl Request {
             return 0;
         }
 
-        let timeout = cx.parts.request_timeout;
+        // A connection ends when a request misses its deadline.
+        let timeout = if lane.key().is_for_overlap() {
+            DEADLINE
+        } else {
+            cx.parts.request_timeout
+        };
         let acks_all = acks == Acks::All;
         let sent_at = Instant::now();
         lane.sent(acks_all, backlog_bytes);

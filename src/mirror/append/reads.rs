@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
+use tokio::time::Instant;
 use tokio::time::sleep;
 use truemirror_domain::append::{AppendMachine, Effect, EndRead};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
@@ -122,9 +123,14 @@ impl Reads {
             if self.reading_watermarks.insert(broker) {
                 let TimedCluster { cluster, timeout } = cx.destination();
                 effects.send(async move {
+                    let sent_at = Instant::now();
                     let kind = OffsetKind::HighWatermark;
                     let watermarks = read_offsets(&cluster, broker, kind, targets, timeout).await;
-                    Response::Watermarks(broker, watermarks)
+                    Response::Watermarks {
+                        broker,
+                        watermarks,
+                        took: sent_at.elapsed(),
+                    }
                 });
             }
         }
@@ -134,13 +140,15 @@ impl Reads {
         &mut self,
         broker: BrokerId,
         watermarks: &[(Tag, i64)],
+        took: Duration,
         partitions: &mut Partitions,
         effects: &mut Effects,
     ) {
         self.reading_watermarks.remove(&broker);
         for (tag, high_watermark) in watermarks {
             if let Some(partition) = partitions.get_mut(tag.key) {
-                partition.logs_mut().destination_high_watermark = Some(*high_watermark);
+                partition.leader_responded(took);
+                partition.high_watermark_read(*high_watermark);
                 effects.schedule(tag.key, PartitionAction::Advance);
             }
         }
@@ -156,7 +164,7 @@ pub(crate) fn log_end_read(
 ) -> Option<EndRead> {
     let (_, leader_epoch) = partition.destination().leader()?;
     let end = end.filter(|end| end.leader_epoch == leader_epoch)?;
-    partition.logs_mut().destination_high_watermark = Some(end.high_watermark);
+    partition.high_watermark_read(end.high_watermark);
     effects.schedule(partition.key(), PartitionAction::Advance);
     Some(end)
 }

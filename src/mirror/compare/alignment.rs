@@ -9,6 +9,7 @@ use futures::FutureExt;
 use futures::future::OptionFuture;
 use tokio::time::Instant;
 use tracing::debug;
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::partition::{Event, Incomparable};
@@ -20,6 +21,7 @@ use truemirror_verify::{BothTopics, PartitionHistory};
 use truemirror_wire::reason_text;
 
 use super::markers::{self, Coordinators, follows_clients};
+use super::tails::Tails;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{FetcherKey, Tag};
@@ -48,6 +50,7 @@ const NOT_LISTED: &str = "both clusters have not listed the topic since its star
 pub(crate) struct Aligner {
     pairs: BTreeMap<FetcherKey, Comparisons>,
     coordinators: Coordinators,
+    tails: Tails,
 }
 
 /// The comparisons between one pair of leaders.
@@ -75,6 +78,10 @@ impl Aligner {
         cx: &Context,
         effects: &mut Effects,
     ) {
+        if self.tails.holds_back(partition, end, cx, effects) {
+            return;
+        }
+
         if partition.is_fencing() {
             // All records that the destination has when the fence is written stay there.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
@@ -253,7 +260,32 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         common,
         stopped_ends: partition.stopped_ends(common.stopped_end() == Some(end), cx),
         is_stopping: partition.state().stop().is_some(),
+        unconfirmed: partition.tail().unconfirmed(),
         has_bulk_fillers: partition.fill_stage().needs_cleaner(),
+    }
+}
+
+/// Consumers of the copy may have read the damage, so no repair removes it before an operator knows.
+/// After `recover`, it is a difference like any other.
+fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets) -> Comparison {
+    let mut reason = Reason::new(
+        Code::MisplacedAppend,
+        format!(
+            "the copy differs from the source at {offsets}: an append was in flight during two \
+             leader elections at the destination, and landed too early"
+        ),
+    );
+
+    let is_recovered = partition.tail().is_reported();
+    if !is_recovered {
+        reason = reason.with_remedy(
+            "tell the teams whose consumers read the copy; to repair it according to \
+             mirror.policy.on_divergence, run truemirror recover",
+        );
+    }
+    Comparison::Differs {
+        reason: reason_text::encode(&reason),
+        offset: is_recovered.then_some(offsets.first_offset),
     }
 }
 
@@ -295,6 +327,7 @@ fn evaluate(
             let offset = Some(offset);
             return Comparison::Differs { reason, offset };
         }
+        Alignment::Misplaced(offsets) => return misplaced(partition, offsets),
         Alignment::Unavailable(cause) => cause,
     };
 

@@ -3,7 +3,9 @@
 
 mod alignment;
 mod markers;
+mod tails;
 mod verification;
 
 pub(super) use self::alignment::Aligner;
+pub(super) use self::tails::tail_read;
 pub(super) use self::verification::Verifier;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_config::Acks;
 use truemirror_domain::fill::{FillStage, Kind, Means, Method, Stretch, Way, choose};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::Rates;
+use truemirror_domain::throughput::hole_pace::Waits;
 use truemirror_wire::reason_text;
 
 use super::Partition;
@@ -97,7 +99,12 @@ impl Partition {
     }
 
     pub(crate) fn hole_sent(&mut self, cx: &Context) {
-        self.hole_pace.sent(cx.started_at.elapsed());
+        let waits = if self.machine.is_overlapping() {
+            Waits::Neither
+        } else {
+            Waits::Both
+        };
+        self.hole_pace.sent(cx.started_at.elapsed(), waits);
     }
 
     pub(crate) fn hole_written(&mut self, cx: &Context) {
@@ -127,7 +134,8 @@ impl Partition {
         let lag_records = self.lag_records()?.try_into().ok()?;
         let rates = self.hole_pace.behind(holes, lag_records)?;
 
-        let remedy = Rates::remedy(cx.parts.config.fill.method);
+        let config = &cx.parts.config;
+        let remedy = Rates::remedy(config.fill.method, config.append.acks == Acks::Leader);
         Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 

@@ -16,6 +16,7 @@ use truemirror_verify::PartitionHistory;
 use truemirror_verify::alignment::EqualLogs;
 
 use super::Partition;
+use super::tail::Tail;
 use crate::context::Context;
 
 fn earlier_turns(cx: &Context) -> Earlier<'_> {
@@ -95,6 +96,7 @@ impl Partition {
     /// Takes the result of a comparison that found no difference.
     pub(crate) fn take_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
         let log_end = aligned.destination_log_end_offset;
+        self.tail = Tail::equal_below(log_end);
         self.read_late_start(log_end, cx);
         self.keep_own_beginning(&aligned, cx);
         let start = self.start_for(aligned.source_log_start_offset);
@@ -193,6 +195,7 @@ impl Partition {
             self.own_turn = OwnTurn::default();
             self.source_ends_at = None;
             self.stop_account = None;
+            self.tail = Tail::default();
             self.completeness = Completeness::default();
         }
         if let Some(divergence) = write.divergence

@@ -8,6 +8,7 @@ use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
+use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -25,6 +26,13 @@ impl Partition {
     pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {
         if let Some(ends) = self.logs.source_ends {
             self.late_requests.source_ends_at(ends.high_watermark);
+        }
+
+        if let (Event::Reconcile, Some(failure)) = (&event, self.state().failure())
+            && failure.written
+            && reason_text::decode(&failure.reason).is(Code::MisplacedAppend)
+        {
+            self.tail.set_reported();
         }
 
         let now = Now {
@@ -82,7 +90,7 @@ impl Partition {
         self.on(Event::Positioned, cx, effects);
         // The last step of a stop does not compare the logs.
         if self.is_fencing() {
-            self.own_turn.found_end(cursor);
+            self.own_turn.found_end(self.tail.limit(cursor));
         }
 
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
@@ -320,7 +328,7 @@ impl Partition {
         // The control records of an earlier stop are not part of the copy.
         let differs_from = self.lifecycle.differs_from();
         let earlier_ends = [self.source_ends_at, differs_from].into_iter().flatten();
-        let end = earlier_ends.fold(end, i64::min);
+        let end = earlier_ends.fold(self.tail.limit(end), i64::min);
 
         let source_start = self.logs.source_start.unwrap_or(0);
         let is_compared = end <= source_start
@@ -332,6 +340,7 @@ impl Partition {
             differs: differs_from.is_some(),
             is_compared,
             has_new_epoch: self.epoch_query(cx).is_some(),
+            unconfirmed: self.tail.unconfirmed(),
         };
         let source_ends = self.shown_logs().source_ends;
         let last_source_end = source_ends.map(|ends| ends.high_watermark);

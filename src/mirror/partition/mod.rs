@@ -8,11 +8,13 @@ mod fill;
 mod gap;
 mod history;
 mod lifecycle;
+mod overlap;
 mod queue;
 mod samples;
 mod shortfall;
 mod source_leader;
 mod table;
+mod tail;
 mod takeover;
 mod trim;
 
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
@@ -43,12 +46,14 @@ use truemirror_metrics::PartitionMetrics;
 use self::destination_leader::DestinationLeader;
 use self::gap::Gap;
 pub(crate) use self::gap::{OwnEnd, Reader};
+use self::overlap::Overlap;
 pub(crate) use self::queue::{Entry, Hole, Queue, Queued};
 pub(crate) use self::samples::Samples;
 use self::shortfall::StopAccount;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
+use self::tail::Tail;
 pub(crate) use self::takeover::{BegunOrder, Leading, Order, RecordsOrder};
 use super::context::Context;
 use super::effects::Effects;
@@ -81,6 +86,8 @@ pub(crate) struct Partition {
     /// What this process has copied in the mirror's current turn.
     own_turn: OwnTurn,
     late_requests: LateRequests<Instant>,
+    overlap: Overlap,
+    tail: Tail,
     hole_pace: HolePace,
     /// The last WARN about too many transactions.
     warned_at: Option<Instant>,
@@ -153,6 +160,8 @@ impl Partition {
             source_starts: SourceStarts::default(),
             own_turn: OwnTurn::default(),
             late_requests: LateRequests::of_next_owner(Instant::now()),
+            overlap: Overlap::default(),
+            tail: Tail::default(),
             hole_pace: HolePace::default(),
             warned_at: None,
             source_ends_at: None,
@@ -252,6 +261,10 @@ impl Partition {
     }
 
     pub(crate) fn lane(&self, cx: &Context) -> Option<LaneKey> {
+        if self.machine.is_overlapping() {
+            return self.destination.broker().map(LaneKey::for_overlap);
+        }
+
         let stage = self.recorded.value().fill_stage;
         if self.state().prefix().is_some()
             || matches!(stage, FillStage::Filling | FillStage::Closing)
@@ -287,6 +300,14 @@ impl Partition {
 
     pub(crate) fn logs_mut(&mut self) -> &mut Logs {
         &mut self.logs
+    }
+
+    pub(crate) fn tail(&self) -> &Tail {
+        &self.tail
+    }
+
+    pub(crate) fn tail_mut(&mut self) -> &mut Tail {
+        &mut self.tail
     }
 
     pub(crate) fn late_requests_mut(&mut self) -> &mut LateRequests<Instant> {
@@ -385,7 +406,7 @@ impl Partition {
     /// or from the end of the hole that it fills.
     pub(crate) fn drop_queue(&mut self) {
         self.queue
-            .clear(self.machine.cursor(), self.machine.is_filling());
+            .clear(self.machine.position(), self.machine.is_filling());
     }
 
     /// Queues a hole from the next offset to fetch up to `end_offset`.
@@ -397,7 +418,6 @@ impl Partition {
     /// A partition that cannot append for some time drops its queue. A hole stays if this process
     /// may not fill it now.
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
-        let cursor = self.machine.cursor();
         let is_held_back = match self.bulk.gate() {
             Gate::Shut => true,
             // A hole goes out together with the batches behind it.
@@ -405,9 +425,11 @@ impl Partition {
             Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
 
-        let comes_first = cursor.is_none() || self.machine.in_flight() > 0 || is_held_back;
+        let comes_first =
+            self.machine.cursor().is_none() || self.machine.in_flight() > 0 || is_held_back;
         let is_stalled = comes_first || self.source.unconfirmed_since().is_some();
-        self.queue.check_stall(is_stalled, comes_first, cursor, now);
+        self.queue
+            .check_stall(is_stalled, comes_first, self.machine.position(), now);
     }
 
     // ---- facts
@@ -534,6 +556,33 @@ impl Partition {
 
     // ---- lag
 
+    /// Takes the destination's high watermark. Offsets that may hold a misplaced request do not
+    /// count, except for the last steps of a stop, which need the end of the log.
+    pub(crate) fn high_watermark_read(&mut self, high_watermark: i64) {
+        let end = match self.machine.unconfirmed() {
+            Some(offsets) => {
+                high_watermark.min(offsets.first_offset.max(self.tail.confirmed_end()))
+            }
+            None if self.is_fencing() => high_watermark,
+            None => self.tail.limit(high_watermark),
+        };
+
+        self.logs.destination_high_watermark = Some(end);
+        if self.machine.is_positioned() {
+            self.tail.confirm(end.min(self.machine.acknowledged_end()));
+        }
+    }
+
+    /// The offsets that wait for a comparison with the source. A read of the log narrows the
+    /// machine's doubt, and usually ends it.
+    fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
+        if self.tail.is_judged() || self.machine.is_positioned() {
+            self.tail.unconfirmed()
+        } else {
+            self.machine.unconfirmed()
+        }
+    }
+
     /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no
     /// copies.
     pub(crate) fn lag_records(&self) -> Option<i64> {
@@ -627,7 +676,16 @@ impl Partition {
                 self.age_without_source(now)
             },
             stop: self.stop_account.as_deref().and_then(StopAccount::result),
+            unconfirmed: self.unconfirmed(),
         }
+    }
+
+    /// True once a stop has fixed the end of the copied records.
+    pub(crate) fn has_ended_copy(&self) -> bool {
+        self.stop_account
+            .as_deref()
+            .and_then(StopAccount::result)
+            .is_some()
     }
 
     /// True if the source has answered since this process began the stop. `since_last_answer` is

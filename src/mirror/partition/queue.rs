@@ -629,7 +629,9 @@ impl Queue {
     /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are
     /// fetched again from the machine's cursor, or from the end of the hole.
     pub(super) fn clear(&mut self, cursor: Option<i64>, is_filling: bool) {
-        self.keep_first(usize::from(is_filling), cursor);
+        // The machine also counts the check at the end of an overlap as filling.
+        let keeps_hole = is_filling && self.next_hole().is_some();
+        self.keep_first(usize::from(keeps_hole), cursor);
     }
 
     /// Drops all but the first `entries`, which may only be holes. No record is lost: the next

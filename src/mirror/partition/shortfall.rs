@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::partition::{Shortfall, SourceEnds};
 use truemirror_domain::state_topic::stop::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
@@ -23,6 +24,7 @@ pub(super) struct StoppedCopy {
     pub(super) is_compared: bool,
     /// The source had an election which no fetch has checked.
     pub(super) has_new_epoch: bool,
+    pub(super) unconfirmed: Option<UnconfirmedOffsets>,
 }
 
 #[derive(Debug)]
@@ -102,6 +104,17 @@ impl StopAccount {
         }
         self.copy = Some(copy);
 
+        if let Some(offsets) = copy.unconfirmed {
+            warn!(
+                %mirror,
+                topic = %name.topic,
+                partition = name.partition,
+                unconfirmed_from = offsets.first_offset,
+                "stopping with unconfirmed {offsets}; a record may be missing or shifted there, \
+                 so tell the owners of the topic"
+            );
+        }
+
         let Some(shortfall) = &self.shortfall else {
             return;
         };
@@ -169,6 +182,7 @@ impl StopAccount {
         };
         let stopped = StoppedPartition {
             open_transactions: self.open_transactions,
+            unconfirmed: copy.unconfirmed,
             ..StoppedPartition::at(copy.end, ending)
         };
 
@@ -200,6 +214,7 @@ mod tests {
         differs: false,
         is_compared: true,
         has_new_epoch: false,
+        unconfirmed: None,
     };
 
     fn ends(end: i64) -> SourceEnds {

@@ -100,7 +100,7 @@ pub(crate) fn resting_ends_read(
     }
     for (tag, high_watermark) in destination {
         if let Some(partition) = partitions.current(*tag) {
-            partition.logs_mut().destination_high_watermark = Some(*high_watermark);
+            partition.high_watermark_read(*high_watermark);
         }
     }
 }

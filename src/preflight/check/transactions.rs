@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_config::Acks;
 use truemirror_domain::fill::HOLE_TIME;
 use truemirror_domain::throughput::hole_pace::Rates;
 use truemirror_domain::types::TopicPartition;
@@ -50,7 +51,7 @@ pub(super) async fn check(pair: &Pair<'_>, topics: &[Arc<str>], report: &mut Che
             let rates = rates.of_markers(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
             let found = RowCause::FastTransactions.at_topic(&name.topic, found);
-            let remedy = Rates::remedy(pair.mirror.fill.method);
+            let remedy = Rates::remedy(pair.mirror.fill.method, may_overlap(pair));
             report.warn("transactions", &pair.mirror.name, found, remedy);
         }
     }
@@ -102,8 +103,12 @@ async fn watch_growth(pair: &Pair<'_>, topics: &[Arc<str>]) -> Option<Growth> {
     })
 }
 
-/// The time to fill one hole: two requests to the leader. Each waits for a round trip of its
-/// followers, which the slowest broker stands for.
+fn may_overlap(pair: &Pair<'_>) -> bool {
+    pair.mirror.append.acks == Acks::Leader
+}
+
+/// The time to fill one hole: two requests to the leader. Unless they overlap with the replication,
+/// each waits for a round trip of the followers, which the slowest broker stands for.
 async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
     let brokers = &pair.destination.brokers;
     let mut slowest = Duration::ZERO;
@@ -117,5 +122,6 @@ async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
         slowest = slowest.max(fastest);
     }
 
-    Some((2 * slowest + HOLE_TIME) * if brokers.len() > 1 { 2 } else { 1 })
+    let waits_for_followers = brokers.len() > 1 && !may_overlap(pair);
+    Some((2 * slowest + HOLE_TIME) * if waits_for_followers { 2 } else { 1 })
 }

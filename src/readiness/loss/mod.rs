@@ -102,9 +102,13 @@ impl LossMeter<'_> {
         let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
             let is_confirmed = confirmed.contains(&pair.partition);
             let unmatched = self.count_unmatched(&pair, is_confirmed, deadline).await;
-            uncopied.records = [uncopied.records, pair.source.unreplicated(), unmatched]
-                .into_iter()
-                .sum();
+            uncopied.records = [
+                uncopied.records,
+                pair.source.unreplicated(),
+                self.with_unconfirmed(&pair, unmatched),
+            ]
+            .into_iter()
+            .sum();
             (pair.partition, uncopied)
         });
         comparisons.buffer_unordered(READ_AT_ONCE).collect().await
@@ -212,6 +216,21 @@ impl LossMeter<'_> {
             uncopied.open = Box::pin(self.open_transactions(&pair.partition)).await;
         }
         uncopied
+    }
+
+    /// Raises the upper bound to the offsets at which a request may be misplaced. Both count from
+    /// the end of the copy, so they do not add up.
+    fn with_unconfirmed(&self, pair: &LogPair, unmatched: Count) -> Count {
+        let seen = self.observations.get(&pair.partition);
+        let Some(offsets) = seen.and_then(|seen| seen.unconfirmed) else {
+            return unmatched;
+        };
+
+        let unconfirmed = pair.tail.start.saturating_sub(offsets.first_offset);
+        Count {
+            most: unmatched.most.map(|most| most.max(unconfirmed)),
+            ..unmatched
+        }
     }
 
     /// The records of the source below the end of the copy that the copy does not have.

@@ -77,15 +77,22 @@ impl Choice<'_> {
     }
 
     /// The ranges of the destination's logs in which `pending` has offsets.
-    async fn read_logs(&self, pending: &OffsetsByGroup, stats: &mut RoundStats) -> Logs {
+    async fn read_logs(&mut self, pending: &OffsetsByGroup, stats: &mut RoundStats) -> Logs {
         let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
         let limit = self.context.request_timeout;
-        let (logs, silent) =
+        let (mut logs, silent) =
             logs(&self.context.destination, names.into_iter().cloned(), limit).await;
 
         for (leader, error) in silent {
             let what = format!("ends of logs at destination broker {}", leader.0);
             stats.unreached(&what, &error);
+        }
+
+        // A stop has recorded the confirmed end, and its control record would look misplaced.
+        if !matches!(self.scope, Scope::Stopped(_)) {
+            self.commit_wait
+                .limit_to_confirmed(self.context, &mut logs)
+                .await;
         }
         for offsets in pending.values() {
             if let Some(name) = offsets.keys().find(|name| !logs.contains_key(*name)) {

@@ -15,6 +15,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::offsets::Logs;
 
 use super::busy::{BusyGroups, busy_interval};
+use super::confirmed_ends::ConfirmedEnds;
 use super::copy_ends::{CopyState, CopyStates, copy_states, read_copy_ends, read_marks};
 use super::invalid_commits::commit_of;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup};
@@ -56,6 +57,7 @@ pub(super) struct CommitWait {
     passed_topics: PassedTopics,
     /// The states at the last look at the marks.
     states: CopyStates,
+    confirmed_ends: ConfirmedEnds,
     stop: RunningStop,
 }
 
@@ -68,6 +70,7 @@ impl CommitWait {
             marks: Marks::default(),
             passed_topics: PassedTopics::default(),
             states: CopyStates::new(),
+            confirmed_ends: ConfirmedEnds::default(),
             stop: RunningStop::default(),
         }
     }
@@ -227,8 +230,14 @@ impl CommitWait {
         let mut pause = FIRST_PAUSE;
         loop {
             let left_out = self.stop.earlier_topics();
-            let has_ends =
-                read_copy_ends(context, left_out, &mut self.states, &mut self.marks).await;
+            let has_ends = read_copy_ends(
+                context,
+                left_out,
+                &mut self.states,
+                &mut self.confirmed_ends,
+                &mut self.marks,
+            )
+            .await;
 
             let waited = marks_read_at.elapsed() + pause;
             if !has_marks || !has_ends || waited > self.short_wait(scope, read_at) {
@@ -277,6 +286,23 @@ impl CommitWait {
             Scope::Stopped(_) => limit.is_zero(),
         });
         self.commits.clear(waiting_from);
+    }
+
+    /// Ends each log in front of a misplaced request. Removes a log whose end cannot be read.
+    pub(super) async fn limit_to_confirmed(&mut self, context: &MirrorContext, logs: &mut Logs) {
+        let mut ends = logs
+            .iter()
+            .map(|(name, log)| (name.clone(), *log.end()))
+            .collect();
+        self.confirmed_ends.limit(context, &mut ends).await;
+
+        logs.retain(|name, log| {
+            let Some(end) = ends.get(name) else {
+                return false;
+            };
+            *log = *log.start()..=*end.max(log.start());
+            true
+        });
     }
 
     /// Replaces each commit of a group that must wait by the newest one that the group may have.

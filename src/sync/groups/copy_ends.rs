@@ -15,6 +15,7 @@ use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
 
+use super::confirmed_ends::ConfirmedEnds;
 use super::scope::receives_records;
 use crate::jobs::context::MirrorContext;
 
@@ -146,12 +147,14 @@ pub(super) async fn read_copy_ends(
     context: &MirrorContext,
     left_out: &BTreeSet<Arc<str>>,
     states: &mut CopyStates,
+    confirmed_ends: &mut ConfirmedEnds,
     marks: &mut Marks<Instant>,
 ) -> bool {
     let is_running =
         |name: &&TopicPartition| matches!(states.get(*name), Some(CopyState::Running { .. }));
     let running: Vec<_> = marks.partitions().filter(is_running).cloned().collect();
-    let ends = read_ends(&context.destination, &running, OffsetKind::HighWatermark).await;
+    let mut ends = read_ends(&context.destination, &running, OffsetKind::HighWatermark).await;
+    confirmed_ends.limit(context, &mut ends).await;
 
     // A stop can have begun during the requests, and its control record is no copy.
     *states = copy_states(context, left_out);

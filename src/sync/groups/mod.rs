@@ -15,6 +15,7 @@ mod choice;
 mod commit;
 mod commit_wait;
 pub mod configs;
+mod confirmed_ends;
 mod copy_ends;
 mod deleted;
 mod idle;

@@ -20,11 +20,11 @@ use crate::jobs::context::MirrorContext;
 
 /// The time limit of one partition, and of all partitions of a round. The last round of a topic
 /// must end soon.
-const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
-const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Partitions that are compared at the same time.
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 
 /// The result of a comparison that has not found both logs equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

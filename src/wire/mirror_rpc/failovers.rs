@@ -12,7 +12,9 @@ use truemirror_domain::types::TopicPartition;
 
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
-use crate::stop_record::{StopFields, StoppedPartitionFields, age_of_millis, age_to_millis};
+use crate::stop_record::{
+    StopFields, StoppedPartitionFields, UnconfirmedFields, age_of_millis, age_to_millis,
+};
 use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
 wire_api! {
@@ -124,6 +126,9 @@ wire_struct! {
         /// One entry if this owner has stopped the partition, else none.
         stop: Vec<StoppedPartitionFields> [0..],
     }
+    tagged {
+        0 => unconfirmed: UnconfirmedFields [0..],
+    }
 }
 
 impl DescribeCopiesResponse {
@@ -134,6 +139,7 @@ impl DescribeCopiesResponse {
                 topic_name: name.topic,
                 partition_index: name.partition,
                 age_ms: age_to_millis(observation.age),
+                unconfirmed: UnconfirmedFields::of(observation.unconfirmed),
                 stop: stop
                     .map(|stop| StoppedPartitionFields::of(name.partition, stop))
                     .collect(),
@@ -155,6 +161,7 @@ impl DescribeCopiesResponse {
             let observation = Observation {
                 age: age_of_millis(copy.age_ms),
                 stop: copy.stop.first().map(StoppedPartitionFields::to_partition),
+                unconfirmed: copy.unconfirmed.offsets(),
             };
             let name = TopicPartition::of(&copy.topic_name, copy.partition_index);
             (name, observation)

@@ -1,0 +1,134 @@
+//! Decides when a partition overlaps its requests with the replication. The overlap has a small
+//! risk, so only a partition that needs it gets it. Must not read a clock.
+
+use std::time::Duration;
+
+/// An overlapped request must follow the previous one within this time. After a longer gap, the
+/// leader's log may have changed unnoticed.
+pub const MAX_GAP: Duration = Duration::from_millis(250);
+
+/// An overlapped request must reach the leader's log within this time, or its connection is reset.
+pub const DEADLINE: Duration = Duration::from_secs(1);
+
+/// A partition that catches up within this time has only had a burst.
+const BURST: Duration = Duration::from_millis(500);
+
+/// A partition keeps both waits if they fill its remaining holes within this time.
+const SHORT_BACKLOG: Duration = Duration::from_secs(1);
+
+/// The reason to go back to both waits for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setback {
+    /// A request was slow or throttled.
+    Delay,
+    /// The partition has resumed, usually after an election. A second election often follows soon.
+    Resume,
+}
+
+impl Setback {
+    const fn pause(self) -> Duration {
+        match self {
+            Self::Delay => Duration::from_secs(1),
+            Self::Resume => Duration::from_secs(5),
+        }
+    }
+}
+
+/// The measured times of a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct HoleTimes {
+    /// The two requests of a hole, with both waits for the followers.
+    pub with_waits: Duration,
+    /// One request that the leader answers by itself.
+    pub leader_response: Duration,
+}
+
+impl HoleTimes {
+    /// True if the waits take more than half of the time.
+    pub fn are_followers_the_cause(self) -> bool {
+        self.with_waits > self.leader_response.saturating_mul(4)
+    }
+}
+
+/// The choice of one partition. Times count from any fixed moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OverlapChoice {
+    is_on: bool,
+    behind_since: Option<Duration>,
+    paused_until: Duration,
+}
+
+impl OverlapChoice {
+    /// True if the next hole is to overlap. `holes` more follow it. An overlap goes on until the
+    /// partition has caught up, because each end costs a check of the log.
+    pub fn at_hole(&mut self, now: Duration, holes: u64, times: HoleTimes) -> bool {
+        let behind_for = now.saturating_sub(*self.behind_since.get_or_insert(now));
+        let backlog = times
+            .with_waits
+            .saturating_mul(holes.try_into().unwrap_or(u32::MAX));
+
+        self.is_on |= now >= self.paused_until
+            && behind_for >= BURST
+            && backlog > SHORT_BACKLOG
+            && times.are_followers_the_cause();
+        self.is_on
+    }
+
+    pub fn caught_up(&mut self) {
+        self.is_on = false;
+        self.behind_since = None;
+    }
+
+    pub fn pause(&mut self, now: Duration, setback: Setback) {
+        self.is_on = false;
+        self.paused_until = self.paused_until.max(now.saturating_add(setback.pause()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    const DISTANT_FOLLOWERS: HoleTimes = HoleTimes {
+        with_waits: ms(10),
+        leader_response: ms(1),
+    };
+
+    #[test]
+    fn only_a_lasting_backlog_that_waits_for_the_followers_overlaps() {
+        let distant_leader = HoleTimes {
+            leader_response: ms(4),
+            ..DISTANT_FOLLOWERS
+        };
+        for (behind_for, holes, times, wanted) in [
+            (500, 101, DISTANT_FOLLOWERS, true),
+            (499, 101, DISTANT_FOLLOWERS, false),
+            (500, 100, DISTANT_FOLLOWERS, false),
+            (500, 101, distant_leader, false),
+        ] {
+            let mut choice = OverlapChoice::default();
+            assert!(!choice.at_hole(ms(0), holes, times));
+            assert_eq!(choice.at_hole(ms(behind_for), holes, times), wanted);
+        }
+    }
+
+    #[test]
+    fn an_overlap_lasts_until_a_setback_or_the_end_of_the_backlog() {
+        let mut choice = OverlapChoice::default();
+        choice.at_hole(ms(0), 500, DISTANT_FOLLOWERS);
+        assert!(choice.at_hole(ms(500), 500, DISTANT_FOLLOWERS));
+        assert!(choice.at_hole(ms(900), 1, DISTANT_FOLLOWERS));
+
+        choice.pause(ms(1_000), Setback::Resume);
+        choice.pause(ms(1_000), Setback::Delay);
+        assert!(!choice.at_hole(ms(5_999), 500, DISTANT_FOLLOWERS));
+        assert!(choice.at_hole(ms(6_000), 500, DISTANT_FOLLOWERS));
+
+        choice.caught_up();
+        assert!(!choice.at_hole(ms(7_000), 500, DISTANT_FOLLOWERS));
+    }
+}

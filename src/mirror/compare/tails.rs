@@ -1,0 +1,102 @@
+//! Looks for unconfirmed offsets at the end of a copy, before it is compared or stopped. Must not
+//! need the source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tracing::debug;
+use truemirror_domain::append::unconfirmed::{ELECTIONS, MAX_OFFSETS, UnconfirmedOffsets};
+use truemirror_domain::append::{Comparison, Effect};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadError;
+use truemirror_verify::misplaced::read_unconfirmed;
+
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::offsets::READ_TIMEOUT;
+use crate::partition::Partition;
+use crate::response::PartitionResponse;
+
+/// The most reads at one broker. Each holds a batch.
+const AT_ONCE: usize = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Tails {
+    reads: BTreeMap<BrokerId, Arc<Semaphore>>,
+}
+
+impl Tails {
+    /// True if the comparison of a log with this `end` must wait for [`tail_read`].
+    pub(super) fn holds_back(
+        &mut self,
+        partition: &mut Partition,
+        end: i64,
+        cx: &Context,
+        effects: &mut Effects,
+    ) -> bool {
+        let broker = partition.destination().broker();
+        let Some(broker) = broker.filter(|_| may_be_misplaced(partition, end)) else {
+            partition.tail_mut().judge(end, None);
+            return false;
+        };
+
+        let (tag, name) = partition.target();
+        let topic_id = partition.destination_topic_id();
+        let copy = Log::new(&cx.parts.destination, &name, topic_id).within(READ_TIMEOUT);
+        let reads = self.reads.entry(broker);
+        let reads = Arc::clone(reads.or_insert_with(|| Semaphore::new(AT_ONCE).into()));
+        effects.send_for(tag, async move {
+            let _permit = reads.acquire().await;
+            let unconfirmed = read_unconfirmed(&copy, end).await.map_err(Box::new);
+            PartitionResponse::Tail { end, unconfirmed }
+        });
+        true
+    }
+}
+
+fn may_be_misplaced(partition: &Partition, end: i64) -> bool {
+    let recorded = partition.recorded().value();
+    let is_stopped_before_copy = recorded.state == PartitionState::Stopping
+        && recorded.previous_state == PartitionState::LogTruncation;
+    let has_copied = !partition.recorded().is_new() && !is_stopped_before_copy;
+    let leader = partition.destination().leader();
+
+    has_copied
+        && leader.is_some_and(|(_, epoch)| epoch.0 >= ELECTIONS)
+        && partition.machine().may_have_overlapped()
+        && !partition.tail().is_known(end)
+        // The last request is then the stop's own control record.
+        && !partition.has_ended_copy()
+}
+
+pub(crate) fn tail_read(
+    partition: &mut Partition,
+    end: i64,
+    unconfirmed: Result<Option<UnconfirmedOffsets>, Box<ReadError>>,
+    effects: &mut Effects,
+) {
+    let unconfirmed = match unconfirmed.map_err(|error| *error) {
+        Ok(unconfirmed) => unconfirmed,
+        Err(error @ (ReadError::Unavailable { .. } | ReadError::NotYet { .. })) => {
+            debug!(partition = %partition.name(), error = %chain(&error), "end of the copy not read");
+            return partition.drive(effects, |machine| machine.compared(Comparison::Unavailable));
+        }
+        // No retry would help, and a failover must not hang. A comparison reports the error.
+        Err(_) => Some(UnconfirmedOffsets {
+            first_offset: end.saturating_sub(MAX_OFFSETS).max(0),
+            end_offset: end,
+        }),
+    };
+
+    partition.tail_mut().judge(end, unconfirmed);
+    effects.machine(
+        partition.tag(),
+        Effect::Compare {
+            log_end_offset: end,
+        },
+    );
+}

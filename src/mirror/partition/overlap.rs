@@ -1,0 +1,120 @@
+//! Collects the facts by which a partition begins, continues and pauses an overlap. Must not send a
+//! request.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::info;
+use truemirror_config::Acks;
+use truemirror_domain::append::FillResponse;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::throughput::overlap::{MAX_GAP, OverlapChoice, Setback};
+use truemirror_domain::types::LeaderEpoch;
+
+use super::Partition;
+use crate::context::Context;
+
+/// A partition under constant load begins an overlap every few seconds.
+const LOG_PAUSE: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+pub(super) struct Overlap {
+    choice: OverlapChoice,
+    /// The latest time for the next overlapped request.
+    send_before: Option<Instant>,
+    logged_at: Option<Instant>,
+}
+
+impl Partition {
+    /// The leader has answered a request that needs no follower.
+    pub(crate) fn leader_responded(&mut self, took: Duration) {
+        self.hole_pace.leader_responded(took);
+    }
+
+    /// The leader epoch under which the next hole is to overlap; `None` for both waits.
+    pub(crate) fn choose_overlap(&mut self, cx: &Context) -> Option<LeaderEpoch> {
+        if self.queue.len() <= 1 && self.unfetched() <= 0 {
+            self.overlap.choice.caught_up();
+            return None;
+        }
+
+        let (_, leader_epoch) = self.destination.leader()?;
+        let holes = self.stretch()?.holes;
+        let now = cx.started_at.elapsed();
+        if !self
+            .overlap
+            .choice
+            .at_hole(now, holes, self.hole_pace.times())
+            || !self.may_overlap(cx)
+        {
+            return None;
+        }
+
+        if !self.machine.is_overlapping() {
+            self.overlap.send_before = Some(Instant::now() + MAX_GAP);
+        }
+        Some(leader_epoch)
+    }
+
+    fn may_overlap(&self, cx: &Context) -> bool {
+        let has_followers = || {
+            let leaders = cx.parts.destination.leaders();
+            leaders
+                .partition(&self.name)
+                .is_some_and(|partition| partition.isr.len() > 1)
+        };
+
+        // A bulk fill and a stop behind the last stable offset write fillers that the source does
+        // not explain, so no comparison could tell them from misplaced ones.
+        let is_plain_copy = self.fill_stage() == FillStage::None
+            && !self.recorded.is_new()
+            && self.undecided().is_none();
+        cx.parts.config.append.acks == Acks::Leader && is_plain_copy && has_followers()
+    }
+
+    /// Call this for each overlapped request. Returns its leader epoch and the latest time to send
+    /// it, or else pauses the overlap.
+    pub(crate) fn continue_overlap(&mut self, cx: &Context) -> Option<(LeaderEpoch, Instant)> {
+        let now = Instant::now();
+        if let Some(send_before) = self.overlap.send_before.replace(now + MAX_GAP)
+            && now <= send_before
+            && let Some((_, leader_epoch)) = self.destination.leader()
+            && self.machine.overlap_epoch() == Some(leader_epoch)
+        {
+            self.log_overlap(now, cx);
+            return Some((leader_epoch, send_before));
+        }
+
+        self.pause_overlap(Setback::Delay, cx);
+        None
+    }
+
+    pub(crate) fn pause_overlap(&mut self, setback: Setback, cx: &Context) {
+        self.machine.close_overlap();
+        self.overlap.choice.pause(cx.started_at.elapsed(), setback);
+    }
+
+    pub(crate) fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
+        self.machine.fillers_answered(offsets, response);
+    }
+
+    fn log_overlap(&mut self, now: Instant, cx: &Context) {
+        if self
+            .overlap
+            .logged_at
+            .is_some_and(|at| now < at + LOG_PAUSE)
+        {
+            return;
+        }
+
+        self.overlap.logged_at = Some(now);
+        info!(
+            mirror = %cx.name,
+            topic = %self.name.topic,
+            partition = self.name.partition,
+            "appends overlap with replication while the partition is behind; \
+             mirror.append.acks = \"all\" turns this off"
+        );
+    }
+}

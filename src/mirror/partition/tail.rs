@@ -1,0 +1,67 @@
+//! What an owner knows about the last request in a copy, which may be
+//! [misplaced](truemirror_domain::append::unconfirmed). Must not read a log.
+
+use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tail {
+    /// The offsets below are replicated, and were compared or appended where they belong.
+    confirmed_end: i64,
+    /// The log end at which the tail was last judged, until a comparison finds both logs equal.
+    judged_end: Option<i64>,
+    unconfirmed: Option<UnconfirmedOffsets>,
+    /// The partition was FAILED for a misplaced request, so only `recover` has started it again.
+    is_reported: bool,
+}
+
+impl Tail {
+    /// Both logs are equal below `end`.
+    pub(super) fn equal_below(end: i64) -> Self {
+        Self {
+            confirmed_end: end,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn confirm(&mut self, end: i64) {
+        self.confirmed_end = self.confirmed_end.max(end);
+    }
+
+    pub(super) fn confirmed_end(&self) -> i64 {
+        self.confirmed_end
+    }
+
+    /// True if a log that ends at `end` needs no read.
+    pub(crate) fn is_known(&self, end: i64) -> bool {
+        end <= self.confirmed_end || self.judged_end == Some(end)
+    }
+
+    pub(super) fn is_judged(&self) -> bool {
+        self.judged_end.is_some()
+    }
+
+    /// Earlier offsets stay unconfirmed while the log has them, also behind the fence of a stop.
+    pub(crate) fn judge(&mut self, end: i64, found: Option<UnconfirmedOffsets>) {
+        let earlier = self.unconfirmed.filter(|offsets| offsets.end_offset <= end);
+        self.unconfirmed = earlier.or(found);
+        self.judged_end = Some(end);
+    }
+
+    pub(crate) fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
+        self.unconfirmed
+    }
+
+    /// The part of `end` in front of the unconfirmed offsets.
+    pub(super) fn limit(&self, end: i64) -> i64 {
+        self.unconfirmed
+            .map_or(end, |offsets| end.min(offsets.first_offset))
+    }
+
+    pub(super) fn set_reported(&mut self) {
+        self.is_reported = true;
+    }
+
+    pub(crate) fn is_reported(&self) -> bool {
+        self.is_reported
+    }
+}

@@ -1,0 +1,63 @@
+//! The task about offsets of copies that could not be compared with the source. Must not find them:
+//! their owners do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::types::TopicPartition;
+
+use crate::verdict::{Finding, Severity};
+use crate::view::MirrorView;
+
+const SHOWN_PARTITIONS: usize = 10;
+
+impl MirrorView<'_> {
+    pub(crate) fn unconfirmed_offsets(&self) -> Option<Finding> {
+        let mut unconfirmed = BTreeMap::new();
+
+        // With a reachable source, the owner compares the offsets within seconds.
+        if self.source.listing.is_unknown() {
+            for (name, seen) in &self.measured.observations {
+                let offsets = seen.unconfirmed.filter(|_| seen.stop.is_none());
+                unconfirmed.extend(offsets.map(|offsets| (name.clone(), offsets)));
+            }
+        }
+
+        let mut stopped_topics = BTreeSet::new();
+        for (topic, result) in self.unsettled_results() {
+            for (index, stopped) in result.partitions {
+                if let Some(offsets) = stopped.unconfirmed {
+                    unconfirmed.insert(TopicPartition::of(&topic, index), offsets);
+                    stopped_topics.insert(Arc::clone(&topic));
+                }
+            }
+        }
+        if unconfirmed.is_empty() {
+            return None;
+        }
+
+        let source = self.source.name();
+        let destination = self.destination.name();
+        let places: Vec<_> = unconfirmed
+            .iter()
+            .map(|(name, offsets)| format!("{name} {offsets}"))
+            .collect();
+        let text = format!(
+            "these offsets on {destination} are not confirmed against {source}: {}\n\
+             they were appended during leader elections, so a record may be missing or shifted",
+            abridged(&places, SHOWN_PARTITIONS)
+        );
+
+        let next_step = if stopped_topics.is_empty() {
+            format!("truemirror compares them when {source} is reachable again")
+        } else {
+            self.dismissal(&Vec::from_iter(stopped_topics))
+        };
+        let remedy =
+            format!("tell the owners of the topics before their clients move\n{next_step}");
+        let topics: BTreeSet<_> = unconfirmed.into_keys().map(|name| name.topic).collect();
+        Some(Finding::new(Severity::Task, Code::UnconfirmedOffsets, text, remedy).about(topics))
+    }
+}
