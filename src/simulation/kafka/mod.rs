@@ -105,6 +105,8 @@ pub(crate) struct State {
     pub(crate) has_applications: bool,
     /// A topic that has got such an append.
     pub(crate) copied_into_use: Option<Arc<str>>,
+    /// Control records were appended behind offsets that the followers did not have yet.
+    pub(crate) has_overlapped: bool,
     /// Counts the requests that have changed something.
     pub(crate) changes: u64,
     /// Topics that have lost records through a request.

@@ -324,6 +324,13 @@ impl State {
         request: WriteTxnMarkersRequest,
     ) -> WriteTxnMarkersResponse {
         let now = self.now_ms();
+        for topic in request.markers.iter().flat_map(|marker| &marker.topics) {
+            for index in &topic.partition_indexes {
+                let log = self.led_log(broker, &topic.name, *index, LeaderEpoch::NONE);
+                self.has_overlapped |= log.is_ok_and(|log| log.high_watermark() < log.end());
+            }
+        }
+
         let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
         for marker in request.markers {
             let topics = marker.topics.into_iter().map(|topic| {

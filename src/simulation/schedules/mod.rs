@@ -8,10 +8,12 @@
 //! state topic are models. Its clock stands still while there is work to do, so a schedule of
 //! minutes takes milliseconds.
 //!
-//! This file has the events, `schedule` and `gaps` their order, and `promises` the invariants.
+//! This file has the events, `schedule`, `gaps` and `overlap` their order, and `promises` the
+//! invariants.
 
 mod clusters;
 mod gaps;
+mod overlap;
 mod process;
 mod promises;
 mod schedule;

@@ -11,6 +11,7 @@ mod damage;
 mod deleted_copies;
 mod kept_records;
 mod migration;
+mod misplaced;
 mod stage;
 mod table;
 mod true_verdicts;
@@ -69,13 +70,17 @@ situations! {
 }
 
 fn play(arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {
+    play_with_brokers(1, arrange)
+}
+
+fn play_with_brokers(brokers: i32, arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {
     // A test that fails shows the logs of its processes.
     let logger = tracing_subscriber::fmt().with_test_writer().without_time();
     let _logging = tracing::subscriber::set_default(logger.finish());
 
     let playing = Box::pin(async {
         simulated::start();
-        let mut stage = Stage::with_brokers(1);
+        let mut stage = Stage::with_brokers(brokers);
         arrange(&mut stage).await;
         stage.into_transcripts()
     });
