@@ -1,6 +1,6 @@
 //! The fact about Kafka for which each transaction waits for the followers twice: a leader that has
 //! lost its tail and leads again appends the late requests of its old connections at wrong offsets.
-//! Must not run truemirror, which sends no such request.
+//! truemirror sends such requests only during an overlap, and must then find the damage.
 
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -40,6 +40,8 @@ impl Partition {
     async fn start() -> Self {
         let hour_ms = "3600000";
         let options = ClusterOptions::three_brokers("returning-leader")
+            .proxied()
+            .with("offsets.topic.replication.factor", "1")
             .with("broker.session.timeout.ms", hour_ms)
             .with("replica.fetch.min.bytes", &REPLICATED_BYTES.to_string())
             .with("replica.fetch.wait.max.ms", hour_ms)
@@ -74,13 +76,24 @@ impl Partition {
         .await;
     }
 
-    /// Two clean elections, between which the leader cuts its log to the first batch.
+    fn log_end_at(&self, broker: i32) -> i64 {
+        let batches = batches_of_replica(&self.cluster, broker, TOPIC, 0);
+        batches.last().map_or(0, |batch| batch.last_offset + 1)
+    }
+
+    /// Two clean elections, between which the leader cuts its log to that of a follower.
     async fn depose_and_elect_again(&self) {
         let mut brokers = self.cluster.broker_ids().into_iter();
         let follower = brokers.find(|id| *id != self.leader).unwrap();
 
         self.cluster.move_leader(TOPIC, 0, follower).await;
-        self.wait_for_log(&[Entry::Batch]).await;
+        poll_until("the truncation", async || {
+            let ends = [self.leader, follower].map(|broker| self.log_end_at(broker));
+            (ends[0] == ends[1])
+                .then_some(())
+                .ok_or_else(|| format!("{ends:?}"))
+        })
+        .await;
 
         self.cluster.move_leader(TOPIC, 0, self.leader).await;
         self.cluster.wait_led(TOPIC, 1).await;
@@ -127,7 +140,154 @@ fn control_record() -> WriteTxnMarkersRequest {
 
 /// For `tests/run full`.
 mod long {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::io::AsyncWriteExt;
+    use tokio::time::sleep;
+
     use super::*;
+    use crate::support::daemon::{Daemon, config};
+    use crate::support::kafka::unique;
+    use crate::support::operate::done;
+    use crate::support::producer::{Producer, ProducerOptions, records};
+    use crate::support::proxy::{Action, Rule};
+    use crate::support::settings::Settings;
+    use crate::support::status::is_in;
+    use crate::support::steps::{arrives, wait_in};
+
+    const WRITE_TXN_MARKERS: i16 = 27;
+
+    /// Large batches in another topic end the waits of the followers, which then get all small
+    /// appends too.
+    struct Replication<'p> {
+        partition: &'p Partition,
+
+        sequence: i32,
+    }
+
+    impl<'p> Replication<'p> {
+        const TOPIC: &'static str = "large";
+
+        async fn of(partition: &'p Partition) -> Self {
+            let Partition { cluster, leader } = partition;
+            cluster.create_topic(Self::TOPIC, 1, 3, &[]).await;
+            cluster.move_leader(Self::TOPIC, 0, *leader).await;
+
+            // This ends the fetches that have been waiting since before the topic existed.
+            partition.depose_and_elect_again().await;
+
+            Self {
+                partition,
+                sequence: 0,
+            }
+        }
+
+        /// Replicates every 30 ms until `work` has ended.
+        async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+            let mut connection = self.partition.connect().await;
+            let mut work = std::pin::pin!(work);
+            loop {
+                tokio::select! {
+                    biased;
+                    result = &mut work => return result,
+                    () = sleep(Duration::from_millis(30)) => {}
+                }
+                let batch = batch(self.sequence, REPLICATED_BYTES);
+                let request = produce_request(Self::TOPIC, 0, batch).with_acks(1);
+                timeout(HANG, exchange(&mut connection, 9, &request))
+                    .await
+                    .unwrap()
+                    .unwrap();
+                self.sequence += 1;
+            }
+        }
+    }
+
+    /// Most holes are wider than the one in front, so their control records cannot stand in for it.
+    async fn source_with_transactions() -> KafkaCluster {
+        let source = KafkaCluster::start(ClusterOptions::new("transactions")).await;
+        source.create_topic(TOPIC, 1, 1, &[]).await;
+        let options = ProducerOptions::default().transactional(&unique("id"));
+        let producer = Producer::new(&source.bootstrap(), &options).await;
+        for number in 0..300 {
+            producer.begin().await;
+            producer.produce(TOPIC, 0, &records(number, 1)).await;
+            producer.commit().await;
+
+            let aborted = 1 + usize::try_from(number % 25).unwrap();
+            producer.begin().await;
+            producer.produce(TOPIC, 0, &records(number, aborted)).await;
+            producer.abort().await;
+        }
+        source
+    }
+
+    /// Takes the next request for a control record off its way, and returns its frame.
+    async fn intercept_control_record(cluster: &KafkaCluster) -> Vec<u8> {
+        let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+        let intercept = move |frame: &[u8]| {
+            sender.try_send(frame.to_vec()).ok();
+            // Only the correlation id, which leaves the outcome unknown.
+            Some(frame[4..8].to_vec())
+        };
+        let rule = Rule::on(WRITE_TXN_MARKERS, Action::AnswerItself(Arc::new(intercept)));
+        cluster.proxy().add(rule.after(2).once());
+        timeout(HANG, receiver.recv()).await.unwrap().unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn truemirror_finds_its_late_request_unless_the_copy_is_equal() {
+        let (source, partition) = tokio::join!(source_with_transactions(), Partition::start());
+        let destination = &partition.cluster;
+        let mut replication = Replication::of(&partition).await;
+        let file = config(&source.bootstrap(), &destination.bootstrap(), &[TOPIC], "");
+        // New topics get no followers, because nothing would end their waits.
+        let file = file
+            .set_lines("state", "replication_factor = 1")
+            .set_lines("mirror.topics", "replication_factor = 1")
+            .set("mirror.policy.on_divergence", "recreate");
+        let mut daemon = Daemon::start(&file);
+
+        replication
+            .during(daemon.wait_logged(&["appends overlap"]))
+            .await;
+        let frame = replication
+            .during(intercept_control_record(destination))
+            .await;
+        daemon.kill();
+
+        partition.depose_and_elect_again().await;
+        let offset = partition.log_end_at(partition.leader);
+        let mut connection = partition.connect().await;
+        connection
+            .write_u32(frame.len().try_into().unwrap())
+            .await
+            .unwrap();
+        connection.write_all(&frame).await.unwrap();
+        poll_until("the late control record", async || {
+            let end = partition.log_end_at(partition.leader);
+            (end > offset).then_some(()).ok_or_else(|| end.to_string())
+        })
+        .await;
+
+        daemon.start_again();
+        let outcome = daemon.wait_until("the comparison", |status| {
+            is_in(status, TOPIC, 0, "FAILED") || is_in(status, TOPIC, 0, "MIRRORING")
+        });
+        let status = replication.during(outcome).await;
+        if is_in(&status, TOPIC, 0, "FAILED") {
+            eprintln!("the request is misplaced at offset {offset}");
+            let reason = format!("the copy differs from the source at offsets {offset} to");
+            assert!(status.to_string().contains(&reason), "{status}");
+            done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
+            daemon.wait_logged(&["repair begins"]).await;
+            wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
+        }
+        replication
+            .during(arrives(&source, destination, &[TOPIC]))
+            .await;
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_late_request_takes_the_offset_that_the_leader_has_lost() {

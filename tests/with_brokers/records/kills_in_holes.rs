@@ -109,6 +109,86 @@ async fn transactions(producer: Producer, topic: String, stop: Arc<AtomicBool>) 
 /// For `tests/run full`.
 mod long {
     use super::*;
+    use crate::support::kafka::{ClusterOptions, shared_pair};
+
+    async fn wait_for_growth(destination: &KafkaCluster, topic: &str, from: i64) -> i64 {
+        poll_until("the copy grows", async || {
+            destination.partitions(topic).await?;
+            let end = end_of(destination, topic).await;
+            (end > from).then_some(end).ok_or_else(|| end.to_string())
+        })
+        .await
+    }
+
+    /// The copy must go on at another broker. Then the killed broker comes back.
+    async fn kill_leader(destination: &KafkaCluster, topic: &str) {
+        let leader = destination.leader_of(topic, 0).await;
+        destination.kill(leader);
+        let next = poll_until("another leader", async || {
+            let found = destination.partitions(topic).await?;
+            match found[&0].leader {
+                Some(next) if next != leader => Ok(next),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+
+        wait_for_growth(destination, topic, end_of(destination, topic).await).await;
+        eprintln!("{topic}: leader {leader} killed, {next} goes on");
+        destination.start_again(leader);
+        destination.wait_in_sync(topic).await;
+    }
+
+    /// Kills the process, and ends when the next one has overlapped for a random moment.
+    async fn restart_into_overlap(daemon: &mut Daemon, dice: &mut StdRng) {
+        let count = |daemon: &Daemon| daemon.log_lines_with(&["appends overlap"]).len();
+        daemon.kill();
+        let before = count(daemon);
+        daemon.start_again();
+
+        poll_until("an overlap", async || {
+            (count(daemon) > before)
+                .then_some(())
+                .ok_or_else(String::new)
+        })
+        .await;
+        sleep(Duration::from_millis(dice.random_range(0..100))).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ten_leaders_and_ten_processes_are_killed_during_an_overlap() {
+        let (source, _) = shared_pair().await;
+        // Each fetch of a follower waits for its whole time, as if the follower were distant.
+        let options = ClusterOptions::three_brokers("overlap")
+            .with("default.replication.factor", "3")
+            .with("min.insync.replicas", "2")
+            .with("replica.fetch.min.bytes", "1000000")
+            .with("replica.fetch.wait.max.ms", "20");
+        let destination = &KafkaCluster::start(options).await;
+        let topic = unique("overlap");
+        source.create_topic(&topic, 1, 1, &[]).await;
+
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut load = JoinSet::new();
+        load.spawn(transactions(
+            transactional(source).await,
+            topic.clone(),
+            Arc::clone(&stop),
+        ));
+        let mut daemon = start(source, destination, &[&topic]);
+        let mut dice = StdRng::seed_from_u64(seed());
+        for _ in 0..10 {
+            restart_into_overlap(&mut daemon, &mut dice).await;
+            restart_into_overlap(&mut daemon, &mut dice).await;
+            kill_leader(destination, &topic).await;
+        }
+
+        stop.store(true, Ordering::Relaxed);
+        eprintln!("transactions: {:?}", load.join_all().await);
+        equal(source, destination, &[&topic]).await;
+        let failed = daemon.log_lines_with(&["partition FAILED"]);
+        assert!(failed.is_empty(), "{failed:#?}");
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn destination_leaders_killed_under_transactions() {
@@ -128,40 +208,12 @@ mod long {
             loads.spawn(transactions(producer, topic.clone(), Arc::clone(&stop)));
         }
         let mut dice = StdRng::seed_from_u64(seed());
-        let grows = async |topic: &str, from: i64| {
-            poll_until("the copy grows", async || {
-                if destination.partitions(topic).await.is_err() {
-                    return Err("not created".to_owned());
-                }
-                let end = end_of(destination, topic).await;
-                if end > from {
-                    Ok(end)
-                } else {
-                    Err(end.to_string())
-                }
-            })
-            .await
-        };
-        for round in 0..3 {
+        for _ in 0..3 {
             for topic in &topics {
-                let from = grows(topic, 0).await;
-                grows(topic, from).await;
+                let from = wait_for_growth(destination, topic, 0).await;
+                wait_for_growth(destination, topic, from).await;
                 sleep(Duration::from_millis(dice.random_range(0..500))).await;
-                let leader = destination.leader_of(topic, 0).await;
-                destination.kill(leader);
-                let next = poll_until("another leader", async || {
-                    let found = destination.partitions(topic).await?;
-                    match found[&0].leader {
-                        Some(next) if next != leader => Ok(next),
-                        other => Err(format!("{other:?}")),
-                    }
-                })
-                .await;
-                let from = end_of(destination, topic).await;
-                grows(topic, from).await;
-                eprintln!("round {round}: {topic}: leader {leader} killed, {next} goes on");
-                destination.start_again(leader);
-                destination.wait_in_sync(topic).await;
+                kill_leader(destination, topic).await;
             }
         }
         stop.store(true, Ordering::Relaxed);

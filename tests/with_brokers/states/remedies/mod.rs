@@ -24,7 +24,8 @@ use crate::support::steps::{arrives, end, end_of, produce, restart, start, wait_
 /// Reasons that tests of other subjects follow: the words, the file, and the beginning of the
 /// test's name.
 #[rustfmt::skip]
-const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 11] = [
+const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 12] = [
+    ("an append was in flight", "brokers/returning_leader", "truemirror_finds_its_late_request"),
     ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),
     ("the destination topic was deleted", "states/commands", "a_failure_and_its_reason_survive"),
     ("is not equal to the source at offset", "verification/background", "a_copied_record_that_is_another"),
