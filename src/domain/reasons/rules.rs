@@ -56,7 +56,7 @@ pub enum InFailover {
     Warns,
 }
 
-/// What `finish` does about a finding.
+/// The effect of a finding on `finish`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InFinish {
     /// The command has its own check, or the finding ends with the mirroring.

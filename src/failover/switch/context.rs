@@ -158,7 +158,7 @@ impl Switcher {
     }
 }
 
-/// What a failed copy of consumer offsets means for a switch.
+/// The effect on a switch if consumer offsets cannot be copied.
 pub(super) fn event_of(error: RoundError) -> Event {
     match error {
         RoundError::Unreached(what) => {

@@ -22,7 +22,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for T {}
 /// A stream whose kind only its connector knows.
 pub type BoxStream = Box<dyn ByteStream>;
 
-/// What happens to unsent bytes when a stream is closed, or its process ends.
+/// The handling of unsent bytes when a stream is closed, or its process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closing {
     /// The system goes on sending them, for minutes if necessary.

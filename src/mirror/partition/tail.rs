@@ -1,4 +1,4 @@
-//! What an owner knows about the last request in a copy, which may be
+//! The owner's facts about the last request in a copy, which may be
 //! [misplaced](truemirror_domain::append::unconfirmed). Must not read a log.
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;

@@ -413,7 +413,7 @@ impl LateGroups<'_> {
     }
 }
 
-/// What the state topics say about both logs of a partition.
+/// The recorded history of both logs of a partition.
 struct Equality {
     end: i64,
     /// A running mirror extends the equal part beyond `end`.
