@@ -89,7 +89,13 @@ impl Partition {
                 .cycle()
                 .skip_while(|id| **id != self.leader);
             let next = ring.skip(1).find(|id| self.isr.contains(id));
-            self.elect(*next.unwrap(), electorate);
+            let next = *next.unwrap();
+
+            // A broker never truncates while it leads. So it is deposed first, in an epoch of its own.
+            if next == self.leader && electorate.loses_unreplicated {
+                self.lose_leader();
+            }
+            self.elect(next, electorate);
         }
     }
 
