@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use truemirror_domain::side::BySide;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted};
@@ -26,7 +27,7 @@ pub(super) struct Beginning<'a> {
     pub(super) source_end: i64,
     /// How the destination is read.
     pub(super) isolation: IsolationLevel,
-    pub(super) guarantees: Guarantees,
+    pub(super) guarantees: BySide<Guarantees>,
 }
 
 impl Beginning<'_> {
@@ -49,12 +50,16 @@ impl Beginning<'_> {
                 if comparer.compare(source_record, replica_record).is_some() {
                     own_from = lower(own_from, Some(offset));
                 }
-                // A record in the end has replaced this tombstone. Consumers that have read the key
-                // would miss its deletion.
-                if let (Some(record), None) = (source_record, replica_record)
-                    && self.guarantees.keeps_tombstone(record)
-                {
-                    comparer.demand(record);
+
+                // A record in the removed or lost end of a log can have replaced a tombstone. The
+                // consumers of that log would miss the deletion.
+                let (lacking, record) = match (source_record, replica_record) {
+                    (Some(record), None) => (Side::Destination, record),
+                    (None, Some(record)) => (Side::Source, record),
+                    _ => continue,
+                };
+                if self.guarantees[lacking].keeps_tombstone(record) {
+                    comparer.demand(lacking, record);
                 }
             }
         }

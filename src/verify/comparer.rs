@@ -72,11 +72,11 @@ impl Comparer {
         None
     }
 
-    /// Follows [`Self::compare`] for a record that the destination lacks, if it cannot have expired
-    /// there as a tombstone.
-    pub(crate) fn demand(&mut self, record: &Record) {
+    /// Follows [`Self::compare`] for a record that `side` lacks, if it cannot have expired there as
+    /// a tombstone.
+    pub(crate) fn demand(&mut self, side: Side, record: &Record) {
         if let Some(missing) = &mut self.missing {
-            missing.lacks_unexpired(Side::Destination, record);
+            missing.lacks_unexpired(side, record);
         }
     }
 

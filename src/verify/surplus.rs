@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::{COMPARED_OFFSETS, CommonRecords};
+use truemirror_domain::side::BySide;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Topics;
@@ -335,7 +336,7 @@ struct Cleaning {
     compacted_below: i64,
     /// `None` if no cleaner works on one of both logs, or has worked on offsets that the
     /// destination still has.
-    guarantees: Option<Guarantees>,
+    guarantees: Option<BySide<Guarantees>>,
 }
 
 async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
@@ -347,7 +348,13 @@ async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
     let earlier = (logs.destination.log_start < compacted_below).then(Guarantees::default);
     Ok(Cleaning {
         compacted_below,
-        guarantees: destination.or(source).or(earlier),
+        guarantees: destination
+            .or(source)
+            .or(earlier)
+            .map(|destination| BySide {
+                source: source.unwrap_or_default(),
+                destination,
+            }),
     })
 }
 

@@ -275,7 +275,7 @@ impl Comparison {
             && may_be_stop
             && let Some(record) = source_record
         {
-            self.keys.demand(record);
+            self.keys.demand(Side::Destination, record);
         }
 
         // A later record of the same key explains a doubt that is about a key.
