@@ -29,10 +29,10 @@ pub enum OverlappedFill {
     Unknown,
 }
 
-#[doc(hidden)]
 impl AppendMachine {
     /// Like [`AppendMachine::fill`], but without a wait for the followers if the rule allows it.
     /// `leader_epoch` is that of the broker which gets the request.
+    #[doc(hidden)]
     pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
         let count = hole_end.saturating_sub(self.cursor);
         let is_ready = self.phase == Phase::Ready && self.in_flight.is_empty() && self.has_fenced;
@@ -63,11 +63,13 @@ impl AppendMachine {
 
     /// True from the first overlapped request until the log is replicated, or the machine resumes.
     /// Meanwhile the driver answers [`Effect::SendFillers`] with [`Self::fillers_decided`].
+    #[doc(hidden)]
     pub fn is_overlapping(&self) -> bool {
         self.overlap.is_some()
     }
 
     /// The only leader epoch to which an overlapped request may be sent; `None` if there is none.
+    #[doc(hidden)]
     pub fn overlap_epoch(&self) -> Option<LeaderEpoch> {
         let overlap = self.overlap.filter(|overlap| !overlap.is_closed)?;
         Some(overlap.leader_epoch)
@@ -75,6 +77,7 @@ impl AppendMachine {
 
     /// The offsets at which an undecided overlapped request may be misplaced. After a doubt, only a
     /// comparison with the source decides it.
+    #[doc(hidden)]
     pub fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         Some(UnconfirmedOffsets {
             first_offset: self.replicated_end,
@@ -82,6 +85,7 @@ impl AppendMachine {
         })
     }
 
+    #[doc(hidden)]
     pub fn fillers_decided(&mut self, outcome: OverlappedFill) -> Effect {
         let Phase::Filling {
             hole_end,
@@ -117,6 +121,7 @@ impl AppendMachine {
     }
 
     /// The response to overlapped fillers that the log end has shown at these `offsets`.
+    #[doc(hidden)]
     pub fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
         // The success of several fillers can hide that some are not replicated.
         let is_single = offsets.start.saturating_add(1) == offsets.end;
@@ -129,6 +134,7 @@ impl AppendMachine {
 
     /// False if the log that is being compared cannot have overlapped requests. They follow a
     /// fence, which raises the producer epoch.
+    #[doc(hidden)]
     pub fn may_have_overlapped(&self) -> bool {
         matches!(
             self.phase,
