@@ -57,8 +57,7 @@ use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRAT
 use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::Side;
 
-use self::append::OverlappedMarkers;
-use self::append::{Appenders, Markers, Reads};
+use self::append::{Appenders, Markers, OverlappedMarkers, Reads};
 use self::bulk::Bulks;
 use self::changes::Changes;
 use self::compare::{Aligner, Verifier};

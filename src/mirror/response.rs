@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use truemirror_coordinator::{Unavailable, WriteResponse};
-use truemirror_domain::append::OverlappedFill;
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
-use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use truemirror_domain::append::{self, EndRead, FillResponse, OverlappedFill, ProducerEntry};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{BulkRequestError, Checked, SourceEnds, Undecided};
 use truemirror_domain::shard::PartitionWrite;

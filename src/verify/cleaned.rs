@@ -7,8 +7,7 @@
 
 use std::ops::Range;
 
-use truemirror_domain::side::BySide;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted};
 

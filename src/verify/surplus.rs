@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::{COMPARED_OFFSETS, CommonRecords};
-use truemirror_domain::side::BySide;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted, ReadUncommitted};

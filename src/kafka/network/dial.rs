@@ -12,9 +12,8 @@ use truemirror_config::{CloudProvider, Oauth, Sasl, Security, ToSecurity, TokenO
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
-use crate::network::connect::Closing;
 use crate::network::connect::{
-    Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector,
+    Address, BoxStream, ByteStream, Closing, Connect, ConnectError, TcpConnector,
 };
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::label::Label;

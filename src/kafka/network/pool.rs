@@ -15,8 +15,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 
 use crate::network::backoff::Backoff;
-use crate::network::connect::Closing;
-use crate::network::connect::{Address, Connect, ConnectError};
+use crate::network::connect::{Address, Closing, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 use crate::network::errors::is_connection_refused;

@@ -6,8 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use tracing::debug;
 use truemirror_config::Acks;
 use truemirror_domain::error_chain::chain;
-use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::cluster::OverlapLane;
+use truemirror_kafka::cluster::{Lane, OverlapLane};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::Connection;
 

@@ -6,8 +6,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use tokio::time::Instant;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use truemirror_domain::append::{AppendMachine, Effect, EndRead};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::admin::{AdminError, describe_broker_configs};

@@ -9,8 +9,7 @@ use truemirror_config::Acks;
 use truemirror_domain::fill::{FillStage, Kind, Means, Method, Stretch, Way, choose};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
-use truemirror_domain::throughput::hole_pace::Rates;
-use truemirror_domain::throughput::hole_pace::Waits;
+use truemirror_domain::throughput::hole_pace::{Rates, Waits};
 use truemirror_wire::reason_text;
 
 use super::Partition;

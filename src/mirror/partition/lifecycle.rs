@@ -8,8 +8,7 @@ use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::LastMirrorEpochsValue;

@@ -27,10 +27,9 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_wire::api::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
 };
-use truemirror_wire::api::log_dirs;
 use truemirror_wire::api::{
     broker_lifecycle, delete_records, fetch, groups as membership, leader_epoch, list_offsets,
-    produce, producers, replicas, txn_markers,
+    log_dirs, produce, producers, replicas, txn_markers,
 };
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, encode_response};
