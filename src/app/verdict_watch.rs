@@ -172,7 +172,7 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
 }
 
 /// Removes the notes that are of no more use: the first ends of a source that its copy has reached,
-/// and the acknowledgements of deleted rescue topics.
+/// and the notes about deleted rescue topics.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,
@@ -183,6 +183,9 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
 
     let mut first_ends = states.model().first_ends(mirror);
     let mut acknowledged = states.model().noted_topics(NoteKind::Acknowledged, mirror);
+    let mut with_offsets = states
+        .model()
+        .noted_topics(NoteKind::FailoverOffsets, mirror);
     let is_held = |name: &Arc<str>| {
         states
             .model()
@@ -191,7 +194,8 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     };
     first_ends.retain(|name, _| is_held(name));
 
-    let names: Vec<_> = first_ends.keys().chain(&acknowledged).cloned().collect();
+    let rescue_topics = acknowledged.union(&with_offsets);
+    let names: Vec<_> = first_ends.keys().chain(rescue_topics).cloned().collect();
     if names.is_empty() {
         return None;
     }
@@ -210,11 +214,14 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         let is_reached = |(partition, first_end)| ends.get(partition) >= Some(first_end);
         is_held(name) && first_ends.iter().all(is_reached)
     });
-    acknowledged.retain(|name| metadata.id_of(name).is_none());
+    let is_deleted = |name: &Arc<str>| metadata.id_of(name).is_none();
+    acknowledged.retain(is_deleted);
+    with_offsets.retain(is_deleted);
 
     for (kind, topics) in [
         (NoteKind::FirstEnds, first_ends.into_keys().collect()),
         (NoteKind::Acknowledged, Vec::from_iter(acknowledged)),
+        (NoteKind::FailoverOffsets, Vec::from_iter(with_offsets)),
     ] {
         states.remove_notes(mirror, topics, kind).await.ok()?;
     }

@@ -280,6 +280,18 @@ impl ReadModel {
         })
     }
 
+    /// The value of [`Note::FailoverOffsets`], at any mirror.
+    #[doc(hidden)]
+    pub fn failover_offsets(&self, rescue_topic: &Arc<str>) -> Option<OffsetsByPartition> {
+        let mut mirrors = self.mirrors().into_keys();
+        mirrors.find_map(|mirror| {
+            match self.note(&NoteKind::FailoverOffsets.of(&mirror, rescue_topic)) {
+                Some(Note::FailoverOffsets(offsets)) => Some(offsets),
+                _ => None,
+            }
+        })
+    }
+
     /// The quotas that a mirror claims.
     #[doc(hidden)]
     pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {

@@ -8,7 +8,7 @@
 //! | note | numbers |
 //! |---|---|
 //! | a flag | none |
-//! | ends | an offset for each partition |
+//! | ends, failover offsets | an offset for each partition |
 //! | a late start, a compaction | offsets, and two short topic ids at the partitions -1 and -2 |
 //! | old ends | offsets, and a short topic id at partition -1 |
 //! | a beginning | its start at partition 0, as a timestamp of ListOffsets |
@@ -61,7 +61,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 26] = [
+const KINDS: [NoteKind; 27] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -88,6 +88,7 @@ const KINDS: [NoteKind; 26] = [
     NoteKind::Switched,
     NoteKind::Finished,
     NoteKind::MirrorFinished,
+    NoteKind::FailoverOffsets,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -118,6 +119,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Switched => 79,
         NoteKind::Finished => 82,
         NoteKind::MirrorFinished => 83,
+        NoteKind::FailoverOffsets => 84,
     }
 }
 
@@ -223,7 +225,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::Switched
         | Note::MirrorFinished
         | Note::CommitsAhead => Numbers::new(),
-        Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
+        Note::FirstEnds(ends) | Note::Repaired(ends) | Note::FailoverOffsets(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
         Note::OldEnds(OldEnds { original, ends }) => with_id(ends, *original),
         Note::Began(start) => {
@@ -280,6 +282,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         }),
         NoteKind::CommitsAhead => Note::CommitsAhead,
         NoteKind::FirstEnds => Note::FirstEnds(numbers),
+        NoteKind::FailoverOffsets => Note::FailoverOffsets(numbers),
         NoteKind::Repaired => Note::Repaired(numbers),
         NoteKind::LateStart => Note::LateStart(LateStart {
             original: ShortId(take(FIRST_ID_PLACE)),
@@ -408,6 +411,7 @@ mod tests {
                 [(-2, 1), (-1, 1), (2, 7)].into(),
             ),
             (Note::Returned, 38, [].into()),
+            (Note::FailoverOffsets([(2, 7)].into()), 84, [(2, 7)].into()),
             (
                 Note::ActiveFrom(log_offsets.clone()),
                 39,

@@ -104,12 +104,15 @@ impl CommonRecords {
     /// control record of this stop, a record of its clients, or one of a copy that differed.
     #[doc(hidden)]
     pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
-        if !self.from_destination {
-            return false;
-        }
+        self.reverse_stop().is_some_and(|end| offset >= end)
+    }
 
-        let log_end = self.fact.and_then(|fact| fact.history.log_end);
-        log_end.is_some() && offset >= self.below
+    /// The end of the copied records, if the newest turn copied the destination to the source and
+    /// was stopped.
+    #[doc(hidden)]
+    pub fn reverse_stop(self) -> Option<i64> {
+        let is_stopped = self.fact?.history.log_end.is_some();
+        (self.from_destination && is_stopped).then_some(self.below)
     }
 
     /// The end of the destination's log when it was stopped, if that stop ended the newest turn.

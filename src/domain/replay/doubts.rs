@@ -37,7 +37,7 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// The last stop of a copy into the cluster that did not have the rescued records.
+/// The stop of a copy into the cluster that did not have the rescued records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordedStop {
     /// The end of the copied records of the partition.

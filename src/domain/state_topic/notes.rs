@@ -83,6 +83,10 @@ pub enum Note {
     Finished(Side),
     /// The same for all topics, including future ones. The key has no topic.
     MirrorFinished,
+    /// By partition: where the copy ended at the failover that left the records of a rescue topic
+    /// behind. The history has these offsets only until the next turn in that direction. The key
+    /// has the name of the rescue topic.
+    FailoverOffsets(OffsetsByPartition),
 }
 
 impl Note {
@@ -114,6 +118,7 @@ impl Note {
             Self::Switched => NoteKind::Switched,
             Self::Finished(_) => NoteKind::Finished,
             Self::MirrorFinished => NoteKind::MirrorFinished,
+            Self::FailoverOffsets(_) => NoteKind::FailoverOffsets,
         }
     }
 
@@ -237,6 +242,7 @@ pub enum NoteKind {
     Switched,
     Finished,
     MirrorFinished,
+    FailoverOffsets,
 }
 
 impl NoteKind {

@@ -251,8 +251,22 @@ impl<'c> Clusters<'c> {
         found
     }
 
-    /// By partition, the last stop of a copy into the cluster that has never had the records.
+    /// By partition, the stop that has left the rescued records behind. For the rescue topics of
+    /// version 0.4.0 and earlier, only the last stop is known.
     pub fn stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
+        let mut stops = self.last_stops(rescue);
+
+        let recorded = self.states[rescue.side].failover_offsets(&rescue.place.topic);
+        for (index, offset) in recorded.into_iter().flatten() {
+            let same_stop = stops.get(&index).filter(|last| last.offset == offset);
+            let time_ms = same_stop.and_then(|last| last.time_ms);
+            stops.insert(index, RecordedStop { offset, time_ms });
+        }
+        stops
+    }
+
+    /// By partition, the last stop of a copy into the cluster that has never had the records.
+    fn last_stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
         let side = rescue.side.other();
         let Some(copy) = self.place(side, &rescue.topic) else {
             return BTreeMap::new();

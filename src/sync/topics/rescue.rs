@@ -11,6 +11,8 @@ use tracing::info;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::rescue::next_rescue_topic;
 use truemirror_domain::topics::rescue::rescue_prefix;
@@ -77,9 +79,34 @@ pub(super) async fn save_records(
                 mirror = %context.mirror, %topic, %rescue_topic, records,
                 "records that only the destination had are in the rescue topic"
             );
-            Ok(())
+            record_failover_offsets(context, subject, rescue_topic).await
         }
     }
+}
+
+/// A replay into a compacted topic needs these offsets to tell newer records from older ones. The
+/// rescued records do not show them, because the first lost offsets can be aborted or compacted.
+async fn record_failover_offsets(
+    context: &Context,
+    subject: &Subject<'_>,
+    rescue_topic: Arc<str>,
+) -> Result<(), StepError> {
+    let offsets: OffsetsByPartition = (0..)
+        .zip(subject.common_records)
+        .filter_map(|(partition, common)| Some((partition, common.reverse_stop()?)))
+        .collect();
+
+    // By the time of a second attempt, some partitions can have begun their next turn.
+    let recorded = context.states.model().failover_offsets(&rescue_topic);
+    if offsets.is_empty() || recorded.is_some() {
+        return Ok(());
+    }
+
+    let note = Note::FailoverOffsets(offsets);
+    let noting = context
+        .states
+        .set_notes(&context.mirror, vec![rescue_topic], note);
+    Ok(noting.await?)
 }
 
 /// The rescue topic of an interrupted rescue if it still fits, or else a new and recorded name.

@@ -501,6 +501,49 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn the_offset_of_a_failover_is_still_known_after_a_switch_back() {
+        let turn = proxied_pair().await;
+        let (a, b) = (turn.source, turn.destination);
+        let topic = unique("replay");
+        a.create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+            .await;
+        produce(a, &topic, 0, &[TestRecord::new("common", "value")]).await;
+        let (mut forth, mut back) = start_pair(a, b, &[&topic], RECREATE).await;
+        arrives(a, b, &[&topic]).await;
+        wait_standing_by(&mut back).await;
+        end(&mut forth).await;
+        end(&mut back).await;
+
+        // The aborted records make the rescued offsets begin after that of the newer value.
+        let options = ProducerOptions::default().transactional(&topic);
+        let producer = Producer::new(&a.bootstrap(), &options).await;
+        let lost = [
+            TestRecord::new("key", "old"),
+            TestRecord::new("other", "old"),
+        ];
+        producer.begin().await;
+        producer.produce(&topic, 0, &lost).await;
+        producer.abort().await;
+        produce(a, &topic, 0, &lost).await;
+
+        fail_over(&mut forth, "test", a).await;
+        produce(b, &topic, 0, &[TestRecord::new("key", "new")]).await;
+        repair(&mut back, b, a, &topic).await;
+        done(
+            &mut back,
+            &["switch", "--mirror", "test-back", "--all", "--yes"],
+        )
+        .await;
+        wait_in(&mut forth, &topic, 0, "MIRRORING").await;
+        produce(a, &topic, 0, &[TestRecord::new("later", "value")]).await;
+        arrives(a, b, &[&topic]).await;
+
+        let rows = replay(&forth.config_file(), &ALL, 0).await;
+        assert_eq!(rows[0]["sent"], 1);
+        assert_eq!(rows[0]["superseded"], 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn records_that_are_lost_again_at_their_old_offsets_are_sent_again() {
         let turn = proxied_pair().await;
         let (a, b) = (turn.source, turn.destination);
