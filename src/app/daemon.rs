@@ -14,7 +14,7 @@ use truemirror_domain::assign::offers::Offer;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
-use truemirror_host::{self as host, wall_clock_ms};
+use truemirror_host::{self as host, host_name, wall_clock_ms};
 use truemirror_http::StatusSource;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::membership::{
@@ -350,11 +350,6 @@ fn member_page(config: &Config) -> MemberPage {
         url: format!("{scheme}://{address}/").into(),
         host_name,
     }
-}
-
-pub(crate) fn host_name() -> String {
-    let system = rustix::system::uname();
-    system.nodename().to_string_lossy().into_owned()
 }
 
 fn state_topic(config: &Config) -> StateTopic {

@@ -10,10 +10,10 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::time::Instant;
 use truemirror_domain::address::Address;
+use truemirror_host::host_name;
 use truemirror_http::ReportSource;
 use truemirror_readiness::{Depth, Process, Verdict};
 
-use crate::daemon::host_name;
 use crate::view::View;
 
 /// The status page shows a cluster as silent after this time.

@@ -97,6 +97,11 @@ pub fn boot_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
+pub fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
 pub fn stdout() -> Box<dyn Write + Send> {
     #[cfg(any(test, feature = "testing"))]
     if simulated::is_active() {

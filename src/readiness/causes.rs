@@ -28,8 +28,10 @@ pub(crate) enum UnreadyCause {
     Refused(TopicObstacle),
     /// The pair does not know which topic is the original.
     Undecided,
-    /// The original is deleted or replaced, and its copy is still there.
+    /// The original is deleted, and its copy is still there.
     SourceGone,
+    /// The same, but the source has a new topic of that name.
+    SourceRecreated,
     /// The source has the topic as a copy, whose original somebody has deleted.
     OnlyCopy,
     /// Only the source has the topic, and the source is the standby.
@@ -116,7 +118,7 @@ impl TopicFacts<'_> {
             .as_ref()
             .is_some_and(|failure| failure.reason.is(Code::SourceTopicRecreated));
         if owner_saw_new_source || self.source_has_other_topic() {
-            return Some(UnreadyCause::SourceGone.into());
+            return Some(UnreadyCause::SourceRecreated.into());
         }
 
         let is_paused = self
@@ -353,7 +355,7 @@ mod tests {
             ),
             (
                 |case| case.source = listing(OTHER, 2),
-                Some(UnreadyCause::SourceGone),
+                Some(UnreadyCause::SourceRecreated),
             ),
         ];
         for (row, (change, expected)) in cases.into_iter().enumerate() {

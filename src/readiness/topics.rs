@@ -284,8 +284,13 @@ impl MirrorView<'_> {
                 },
             };
             match facts.problem() {
-                Some(problem) if problem.cause == UnreadyCause::SourceGone => {
-                    without_original.push(name)
+                Some(problem)
+                    if matches!(
+                        problem.cause,
+                        UnreadyCause::SourceGone | UnreadyCause::SourceRecreated
+                    ) =>
+                {
+                    without_original.push((name, problem));
                 }
                 Some(mut problem) => {
                     if problem.cause == UnreadyCause::NotCopied && facts.record.is_none() {
@@ -322,16 +327,16 @@ impl MirrorView<'_> {
     /// `records` were read. So the finding needs the newest records, and they must still agree.
     async fn confirm_gone_sources(
         &self,
-        without_original: Vec<&Arc<str>>,
+        without_original: Vec<(&Arc<str>, Problem)>,
         records: &BTreeMap<Arc<str>, TopicValue>,
         problems: &mut Problems,
     ) {
         let has_newest_records = self.read_records_to_end().await;
-        for name in without_original {
+        for (name, problem) in without_original {
             let newest = self.states.topic(self.mirror, name);
             let is_mirrored = newest.is_some_and(|record| record.desired != DesiredState::Stopped);
             let problem = if has_newest_records && is_mirrored == records.contains_key(name) {
-                UnreadyCause::SourceGone.into()
+                problem
             } else {
                 Problem {
                     detail: format!("the newest state of {name} is not read"),
@@ -372,6 +377,26 @@ impl MirrorView<'_> {
             noted.contains(name) || has_ended(record, listed_source, destination_id, has_pair)
         });
         records.into_keys().collect()
+    }
+
+    async fn gone_source_finding(&self, text: String, topics: &[Arc<str>]) -> Finding {
+        let destination = self.destination.name();
+        let deletion = self.deletion(Side::Destination, topics).await;
+        let remedy = match &deletion {
+            Deletion::Harmless { command } => {
+                format!("the copy has no record of its own, so delete it: {command}")
+            }
+            Deletion::Destroys { records } => format!(
+                "{}. To go on with them there: {}\n\
+                 if the original was deleted on purpose and nobody needs its records, delete the \
+                 topic on {destination} too",
+                Deletion::words_of_loss(*records, destination),
+                self.command("failover", topics)
+            ),
+        };
+
+        let finding = Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy);
+        deletion.marking(finding)
     }
 
     async fn topic_finding(&self, problem: &Problem, topics: &[Arc<str>]) -> Finding {
@@ -418,25 +443,15 @@ impl MirrorView<'_> {
                     "{source} no longer shows the original of {words}, and {destination} still \
                      has the copy"
                 );
-                let deletion = self.deletion(Side::Destination, topics).await;
-                let remedy = match &deletion {
-                    Deletion::Harmless { command } => {
-                        format!("the copy has no record of its own, so delete it: {command}")
-                    }
-                    Deletion::Destroys { records } => format!(
-                        "{}. To go on with them there: {}\n\
-                         if the original was deleted on purpose and nobody needs its records, \
-                         delete the topic on {destination} too",
-                        Deletion::words_of_loss(*records, destination),
-                        self.command("failover", topics)
-                    ),
-                };
-                deletion.marking(Finding::new(
-                    Obstacle,
-                    Code::SourceTopicDeleted,
-                    text,
-                    remedy,
-                ))
+                self.gone_source_finding(text, topics).await
+            }
+            UnreadyCause::SourceRecreated => {
+                let text = format!(
+                    "somebody has deleted and recreated {words} on {source}\n\
+                     {destination} still has the old records, and receives no new ones until you \
+                     delete its copy"
+                );
+                self.gone_source_finding(text, topics).await
             }
             UnreadyCause::OnlyCopy => {
                 let text =

@@ -13,6 +13,7 @@ mod commit_age;
 mod confirmation;
 mod consent;
 mod console;
+mod dead_process;
 mod describe;
 mod epochs;
 mod findings;

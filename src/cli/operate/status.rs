@@ -15,6 +15,7 @@ use truemirror_wire::reason_text;
 use super::arguments::StatusArgs;
 use super::commit_age;
 use super::console::print;
+use super::dead_process;
 use super::findings::request_report;
 use super::layout::labelled;
 use super::members::gather;
@@ -77,6 +78,16 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
     }
     if verdicts.is_empty() {
         return Err(OperateError::no_such_mirror());
+    }
+
+    if let Some(config) = &route.config {
+        for verdict in &mut verdicts {
+            let has_responded = verdict.is_local && process_error.is_none();
+            if verdict.leads() && !has_responded {
+                let finding = dead_process::find(verdict, config, &args.server).await;
+                verdict.findings.extend(finding);
+            }
+        }
     }
     Ok(Status::new(verdicts, process_error))
 }

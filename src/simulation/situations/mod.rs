@@ -49,6 +49,8 @@ situations! {
     pair_before_its_first_start,
     healthy_pair,
     pair_without_processes,
+    pair_right_after_a_kill,
+    pair_with_a_recreated_topic,
     pair_with_topics_on_both_clusters,
     pair_with_a_write_on_the_standby,
     pair_with_a_group_on_the_standby,

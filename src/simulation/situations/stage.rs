@@ -131,8 +131,13 @@ impl Stage {
     }
 
     pub(super) async fn kill(&mut self, host: Host) {
-        self.processes.remove(&host).unwrap();
+        self.kill_unnoticed(host).await;
         self.settle().await;
+    }
+
+    /// Returns while the process is still a member of its group.
+    pub(super) async fn kill_unnoticed(&mut self, host: Host) {
+        self.processes.remove(&host).unwrap().shutdown().await;
     }
 
     /// Gives the processes at least one whole step of simulated time to react.

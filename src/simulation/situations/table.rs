@@ -49,6 +49,34 @@ pub(super) async fn pair_without_processes(stage: &mut Stage) {
     record_moves(stage, WEST, "--to west").await;
 }
 
+pub(super) async fn pair_right_after_a_kill(stage: &mut Stage) {
+    start_pair(stage).await;
+    stage.kill_unnoticed(WEST).await;
+    stage.record(WEST, "status").await;
+
+    // This time, no other process responds either.
+    stage.start(WEST).await;
+    stage.kill_unnoticed(EAST).await;
+    stage.kill_unnoticed(WEST).await;
+    stage.record(WEST, "status").await;
+    stage.record_with_json(WEST, "status").await;
+}
+
+pub(super) async fn pair_with_a_recreated_topic(stage: &mut Stage) {
+    start_pair(stage).await;
+    stage.east.change(|state| {
+        state.delete_topic("orders");
+        state.create_topic("orders", 2, Configs::new());
+    });
+    produce(&stage.east, "orders", 150);
+    stage.settle().await;
+    stage.record_with_json(WEST, "status").await;
+
+    stage.west.change(|state| state.delete_topic("orders"));
+    stage.settle().await;
+    stage.record(WEST, "status").await;
+}
+
 pub(super) async fn pair_with_topics_on_both_clusters(stage: &mut Stage) {
     start_pair(stage).await;
     stage

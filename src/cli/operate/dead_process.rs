@@ -1,0 +1,40 @@
+//! Notices that the only process of a mirror has died on this host. Kafka lists it as a member of
+//! its group until its session times out, so both clusters still look healthy.
+
+use truemirror_config::Config;
+use truemirror_domain::reasons::Code;
+use truemirror_host::host_name;
+use truemirror_kafka::network::errors::is_connection_refused;
+use truemirror_readiness::{Finding, Severity, Verdict};
+
+use super::route::{SEARCH_TIMEOUT, listener_address};
+use super::server::{OperateError, Server, ServerArgs};
+
+/// Only a refused connection on the process's own host is proof. From another host, a firewall or a
+/// loopback address has the same effect.
+pub(super) async fn find(verdict: &Verdict, config: &Config, args: &ServerArgs) -> Option<Finding> {
+    let [process] = verdict.processes.as_deref()? else {
+        return None;
+    };
+    let server = listener_address(config);
+    let is_on_this_host = process.host_name == Some(host_name());
+    let has_configured_port = process.listener.ends_with(&format!(":{}", server.port));
+    if !is_on_this_host || !has_configured_port {
+        return None;
+    }
+
+    let listener = ServerArgs {
+        server,
+        timeout: SEARCH_TIMEOUT,
+        ..args.clone()
+    };
+    let is_refused = matches!(
+        Server::connect(&listener).await,
+        Err(OperateError::Unreachable { source, .. }) if is_connection_refused(&source)
+    );
+
+    let site = &verdict.destination.name;
+    let text = format!("the truemirror process at {site} has just stopped, so nothing is copied");
+    let remedy = "find the cause in its log, and start it again on this host";
+    is_refused.then(|| Finding::new(Severity::Obstacle, Code::NoProcess, text, remedy))
+}
