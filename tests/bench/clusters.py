@@ -43,12 +43,15 @@ class Topic:
 class Cluster:
     """Brokers in KRaft mode on free ports of 127.0.0.1; the first one is also the controller."""
 
-    def __init__(self, name, brokers, kafka, directory, more="", certificate=None, links=(), heap="1g", followers=None):
+    def __init__(self, name, brokers, kafka, directory, more="", certificate=None, links=(), heap="1g", followers=None,
+                 sasl=False, jvm=KAFKA_JVM):
         self.name, self.directory = name, directory / name
         self.followers = followers
         follower_links = followers.links if followers else []
         self.class_path = (kafka / "classpath").read_text()
         self.tls_ports = free_ports(brokers) if certificate else []
+        self.sasl_ports = free_ports(brokers) if sasl else []
+        link_protocol = "SASL_PLAINTEXT" if sasl else "PLAINTEXT"
         self.ports = free_ports(brokers + 2)
         self.takeover_port = self.ports.pop()
         controller = self.controller_port = self.ports.pop()
@@ -62,6 +65,8 @@ class Cluster:
             listeners = f"PLAINTEXT://127.0.0.1:{port}" + (f",CONTROLLER://127.0.0.1:{controller}" if node == 1 else "")
             if certificate:
                 listeners += f",TLS://127.0.0.1:{self.tls_ports[node - 1]}"
+            if sasl:
+                listeners += f",SASL://127.0.0.1:{self.sasl_ports[node - 1]}"
             advertised = listeners
             for listener, its_links in ("LINK", links), ("FOLLOWERS", follower_links):
                 if its_links:
@@ -78,7 +83,7 @@ controller.listener.names=CONTROLLER
 listeners={listeners}
 advertised.listeners={advertised}
 inter.broker.listener.name={"FOLLOWERS" if follower_links else "PLAINTEXT"}
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:PLAINTEXT,FOLLOWERS:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:{link_protocol},SASL:SASL_PLAINTEXT,FOLLOWERS:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
 log.dirs={data}
 auto.create.topics.enable=false
 offsets.topic.replication.factor=1
@@ -89,7 +94,7 @@ share.coordinator.state.topic.min.isr=1
 group.initial.rebalance.delay.ms=0
 log.segment.delete.delay.ms=1000
 {secured(certificate)}{more}""")
-            command = ["java", f"-Xms{heap}", f"-Xmx{heap}", *KAFKA_JVM, "-cp", self.class_path, "kafka.Kafka", properties]
+            command = ["java", f"-Xms{heap}", f"-Xmx{heap}", *jvm, "-cp", self.class_path, "kafka.Kafka", properties]
             self.commands.append(command)
             self.brokers.append(start(command, self.directory / f"{node}.log"))
 

@@ -19,13 +19,17 @@ class Link:
     def __init__(self, round_trip=0):
         # Seconds, and the bytes that a connection carries in this time.
         self.round_trip, self.window = round_trip, None
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.port, self.broker_port = self.listener.getsockname()[1], free_ports(1)[0]
+        self.port, self.broker_port = free_ports(2)
+        self.listener = socket.create_server(("127.0.0.1", self.port))
+        # While this is cleared, no data passes and neither side gets an error, as when a network drops all packets.
+        self.is_up = threading.Event()
+        self.is_up.set()
         in_background(self.accept)
 
     def accept(self):
         while True:
             client, _ = self.listener.accept()
+            self.is_up.wait()
             try:
                 broker = socket.create_connection(("127.0.0.1", self.broker_port))
             except ConnectionError:
@@ -50,6 +54,7 @@ class Link:
     def pass_requests(self, requests, broker):
         for due, data in iter(requests.get, None):
             time.sleep(max(0, due - time.monotonic()))
+            self.is_up.wait()
             broker.sendall(data)
         broker.shutdown(socket.SHUT_RDWR)
 
@@ -58,8 +63,11 @@ class Link:
         with open(out), open(into, "w"), contextlib.ExitStack() as at_end:
             # A follower must learn that its leader has gone, as after a takeover.
             at_end.callback(client.shutdown, socket.SHUT_RDWR)
-            fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, PIECE)
+            # Only root can have more than 64 pipes of this size.
+            with contextlib.suppress(PermissionError):
+                fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, PIECE)
             while count := os.splice(broker.fileno(), into, self.window or PIECE):
+                self.is_up.wait()
                 pause = self.window and self.round_trip * count / self.window
                 while count:
                     count -= os.splice(out, client.fileno(), count)

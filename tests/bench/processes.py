@@ -17,6 +17,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 DEADLINE = 600
 
 processes = []
+given_ports = set()
 
 
 def main(options, work):
@@ -29,8 +30,7 @@ def main(options, work):
         work(options, directory)
         failed = False
     finally:
-        for process in reversed(processes):
-            end(process, 0)
+        kill_all()
         if failed or options.keep:
             print(f"logs and data: {directory}", file=sys.stderr)
         else:
@@ -42,15 +42,21 @@ def build(options):
     target = Path(options.built or Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "release").resolve()
     if not options.built:
         checked(["cargo", "build", "--release", "--locked", "--quiet", "--features", "bench", "--bins"])
+    peer = fetch_mirrormaker() if {"mm2", "mm2-tls"} & set(options.only) else None
+    return {"limit": target / "replay", "holes": target / "holes", "truemirror": options.binary or target / "truemirror",
+            "mm2": peer and f"{peer}/*", "before": options.before}
+
+
+def fetch_mirrormaker():
+    """Returns the directory with the jars of MirrorMaker 2."""
     jars = HERE / "target/mm2"
     stamp = (HERE / "pom.xml").read_text()
-    if {"mm2", "mm2-tls"} & set(options.only) and not ((jars / "stamp").is_file() and (jars / "stamp").read_text() == stamp):
+    if not ((jars / "stamp").is_file() and (jars / "stamp").read_text() == stamp):
         shutil.rmtree(jars, ignore_errors=True)
         checked(["mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", "-DincludeScope=runtime",
                  f"-DoutputDirectory={jars}"])
         (jars / "stamp").write_text(stamp)
-    return {"limit": target / "replay", "holes": target / "holes", "truemirror": options.binary or target / "truemirror",
-            "mm2": f"{jars}/*", "before": options.before}
+    return jars
 
 
 def add_shared_arguments(parser):
@@ -111,13 +117,20 @@ def end(process, patience):
         processes.remove(process)
 
 
+def kill_all():
+    for process in reversed(processes):
+        end(process, 0)
+
+
 def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for one in sockets:
-        one.bind(("127.0.0.1", 0))
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
+    """Never returns a port twice: the system offers it again as long as its program has not started."""
+    ports = []
+    while len(ports) < count:
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        if port not in given_ports:
+            given_ports.add(port)
+            ports.append(port)
     return ports
 
 
