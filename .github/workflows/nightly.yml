@@ -19,6 +19,7 @@ jobs:
         command:
           - TRUEMIRROR_JOURNEYS=6667 TRUEMIRROR_SCHEDULES=100000 cargo simulate
           - tests/deploy/tool deny --locked check advisories
+          - tests/faults/run --seed "$GITHUB_RUN_NUMBER"
     runs-on: ubuntu-24.04
     timeout-minutes: 330
     container: rust:1.95.0-bookworm

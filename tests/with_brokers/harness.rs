@@ -533,3 +533,30 @@ fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat"));
     stat.is_ok_and(|text| !text.rsplit(')').next().unwrap_or("Z").starts_with(" Z"))
 }
+
+#[tokio::test]
+async fn the_judge_of_the_fault_report_finds_planted_damage_with_python() {
+    let (cluster, _) = shared_pair().await;
+    let name = unique("planted");
+    for topic in ["orders", "payments", "accounts", "invoices"] {
+        let topic = format!("{name}-{topic}");
+        cluster.create_topic(&topic, 3, 1, &[]).await;
+    }
+
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    let planting = tokio::process::Command::new("python3")
+        .env("PYTHONPATH", tests.join("bench"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .arg(tests.join("faults/planted.py"))
+        .args([cluster.bootstrap(), name])
+        .arg(cluster.directory())
+        .kill_on_drop(true)
+        .output();
+    let output = tokio::time::timeout(Duration::from_secs(600), planting)
+        .await
+        .unwrap()
+        .expect("python3 (Debian package python3)");
+
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+}
