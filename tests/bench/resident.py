@@ -25,7 +25,7 @@ class Resident:
         deadline = threading.Timer(seconds, self.process.kill)
         deadline.start()
         try:
-            response = b""
+            response = bytearray()
             while (line := self.process.stdout.readline()) != b"\n":
                 assert line, f"{command} failed, or took more than {seconds} s; see {self.log}"
                 response += line
