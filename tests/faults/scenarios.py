@@ -1,5 +1,6 @@
 """The faults. Each scenario starts while the applications work on east. Its docstring is its description in the report."""
 
+import time
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from verdicts import SourceData
 from workload import ORDERS_PER_SECOND, PARTITIONS, TIMEOUT
 
 EARLIEST = -2
+FETCH_MAX_WAIT_SECONDS = 0.5
 NO_LEADER = -1
 WEEK_MS = 7 * 24 * 3600 * 1000
 
@@ -87,7 +89,7 @@ def cut_link(stage: Stage) -> None:
 def unclean_election(stage: Stage) -> None:
     """East elects an out-of-sync replica for a partition of `orders`. It loses records that both tools have copied, and gives their offsets
     to new records. MirrorMaker 2 keeps copying. truemirror stops copying that partition until an operator runs `recover`, and `replay`
-    then returns the lost records to east."""
+    then returns the lost records to east. That duplicates a record if the elected replica has an earlier attempt to produce it."""
     east = stage.east
     topics = [workload.topics.orders for workload in stage.workloads]
     leader, follower = stage.random.sample([2, 3], k=2)
@@ -109,6 +111,7 @@ def unclean_election(stage: Stage) -> None:
     east.restart(leader)
     for workload in stage.workloads:
         assert workload.judge(east.as_admin).lost(), f"the election has removed no record of {workload.topics.orders}"
+    stage.truemirror.resent = stage.truemirror.workload.judge(east.as_admin).counts().other_offset
 
     stage.start_applications()
     stage.work()
@@ -222,6 +225,10 @@ def cut_link_before_deleting_orders(stage: Stage) -> list[str]:
     stage.stop_applications()
     stage.wait_for_copies()
     stage.cut_link()
+
+    # A Fetch request that is still waiting at the broker would deliver the next records once the link is back. They would be copied and
+    # then expire, which the judge cannot tell from a loss. Brokers do not show when such a request ends.
+    time.sleep(4 * FETCH_MAX_WAIT_SECONDS)
 
     for workload in stage.workloads:
         workload.ledger.mark_deleted(workload.topics.orders)

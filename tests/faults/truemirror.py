@@ -41,6 +41,8 @@ class Truemirror(Copier):
         self.directory = directory
         self.has_failed_over = False
         self.replayed = 0
+        # The records that the active cluster has from an unacknowledged attempt of their producer.
+        self.resent = 0
 
         for user in "truemirror", "admin":
             (directory / f"{user}.properties").write_text(credentials(user))
@@ -114,7 +116,7 @@ http.bind = "127.0.0.1:{http_port}"
         return Claim(f"`replay` exits with 0 and has sent {sent:,} records")
 
     def promises(self, source: SourceData) -> Promises:
-        return promises_of_truemirror(source, self.has_failed_over, self.replayed)
+        return promises_of_truemirror(source, self.has_failed_over, self.replayed, self.resent)
 
     def wait_until_ready(self, standby: Site) -> None:
         wait_until(f"truemirror at {standby.name}", TIMEOUT, lambda: self.read_status(standby).is_ready, 1)

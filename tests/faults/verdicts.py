@@ -53,9 +53,10 @@ class Promises:
     states_its_loss: bool
 
 
-def promises_of_truemirror(source: SourceData, has_failed_over: bool, replayed: int) -> Promises:
-    # A replayed record gets a new offset, and the group processes it again.
-    limits = {"duplicated": 0, "unexpected": 0, "skipped": 0, "other_offset": replayed}
+def promises_of_truemirror(source: SourceData, has_failed_over: bool, replayed: int, resent: int = 0) -> Promises:
+    # A replayed record gets a new offset, and the group processes it again. A replay warns that it cannot recognise a record that
+    # the active cluster has from another attempt of its producer.
+    limits = {"duplicated": min(resent, replayed), "unexpected": 0, "skipped": 0, "other_offset": replayed}
     if source is not SourceData.GONE:
         limits["lost"] = 0
     if not has_failed_over:
