@@ -35,8 +35,16 @@ fn retain_ended(
     destination: &Metadata,
 ) {
     let has_pair = context.pairing.is_some();
+    // A rebuilt source is not listed until an operator accepts its id, but it has none of the old
+    // topics. A wrong address looks the same. That is safe too, because a record ends only if its
+    // copy is gone as well, and forgetting it deletes no data.
+    let is_source_rebuilt = has_pair && context.source.is_replaced();
+
     records.retain(|name, record| {
-        let original = source.map(|listing| listing.id_of(name));
+        let original = match source {
+            Some(listing) => Some(listing.id_of(name)),
+            None => is_source_rebuilt.then_some(None),
+        };
         let copy = destination.id_of(name);
         let first_state = context.partition(name, 0).unwrap_or_default().state;
 
