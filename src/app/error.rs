@@ -35,7 +35,7 @@ pub enum AppError {
         source: io::Error,
     },
     /// Certificates, users or tokens of a port.
-    #[error("cannot use the TLS or login files of a port: {0}")]
+    #[error("cannot use the TLS or credential files of a port: {0}")]
     Files(FileError),
     /// Without signals, the process could not stop in order.
     #[error("cannot handle signals")]
@@ -67,14 +67,14 @@ pub enum AppError {
     )]
     Group(#[source] GroupError),
     /// A task panicked.
-    #[error("an internal task panicked; the log has a line with its place")]
+    #[error("an internal task panicked; see the log for the location")]
     Part(#[from] JoinError),
     /// A task ended without a stop.
     #[error("an internal task ended unexpectedly")]
     EndedEarly,
     /// Not all tasks ended in time.
     #[error(
-        "{parts} internal tasks still ran {} seconds or more after the stop signal",
+        "{parts} internal tasks were still running {} seconds after the stop signal",
         STOP_DEADLINE.as_secs()
     )]
     StopDeadline {

@@ -108,7 +108,7 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     let drained = tokio::select! {
         drained = timeout(deadline, drain(&mut daemon.parts, &http_stop)) => drained,
         name = signals.next() => {
-            error!(signal = name, "second signal, exiting at once");
+            error!(signal = name, "received a second signal, exiting immediately");
             std::process::exit(1);
         }
     };

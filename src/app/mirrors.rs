@@ -157,7 +157,7 @@ impl Mirrors {
         if !at_restart.is_empty() {
             warn!(
                 tables = ?at_restart,
-                "restart the process to apply the changes of these tables"
+                "restart the process to apply the changes in these sections"
             );
         }
 

@@ -162,7 +162,7 @@ impl Probes {
             && contact.since_last_answer > Some(SILENT)
             && is_broken_for_all(&self.view.group.offers(), &source)
         {
-            let error = io::Error::other("no broker answers the probes of any process");
+            let error = io::Error::other("no process can reach any broker");
             mirror.source_contact.failed(&error);
         }
 
@@ -256,10 +256,11 @@ fn log_changes(before: &Paths, now: &Paths) {
         };
         if now.broken.contains(target) {
             warn!(
-                "this process cannot reach {end}: work moves if another process has better paths"
+                "this process cannot reach {end}: its work will move if another process has better \
+                 connectivity"
             );
         } else {
-            info!("this process no longer reports a broken path to {end}");
+            info!("this process no longer reports {end} as unreachable");
         }
     }
 
@@ -270,8 +271,8 @@ fn log_changes(before: &Paths, now: &Paths) {
         };
         if now.withdrawn.contains(duty) {
             warn!(
-                "this process leaves {work} to processes with better paths; truemirror status \
-                 names the broken path"
+                "this process is leaving {work} to processes with better connectivity; truemirror \
+                 status shows the failed connection"
             );
         } else {
             info!("this process takes its share of {work} again");

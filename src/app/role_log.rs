@@ -47,7 +47,7 @@ impl Role {
         let here = &clusters.destination;
         let other = &clusters.source;
         match self {
-            Self::Active => format!("{here} is active, or becomes so by a command that has begun"),
+            Self::Active => format!("{here} is active, or is becoming active"),
             Self::Standby => format!("{here} is the standby of {other}"),
             Self::PartlyActive => format!("{here} is active for some topics, {other} for others"),
             Self::Conflict => format!("conflict: {here} and {other} are both active"),

@@ -71,7 +71,7 @@ impl StateWatch {
                 Ok(None) if ready_at.elapsed() <= READY_LIMIT => self.show(None),
                 Ok(None) => self.show(Some(format!(
                     "truemirror cannot load or write the state topic {topic}, so a stop or a \
-                     switch would fail; its log has the cause"
+                     switch would fail; see its log for the cause"
                 ))),
             }
         }
@@ -84,7 +84,7 @@ impl StateWatch {
         if self.shown.send_replace(error.clone()) != error {
             match error {
                 Some(error) => error!("{error}"),
-                None => info!(topic = %self.topic, "the state topic takes writes again"),
+                None => info!(topic = %self.topic, "the state topic is writable again"),
             }
         }
     }

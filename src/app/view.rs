@@ -76,8 +76,8 @@ impl MirrorView {
 
         let name = &self.configured.name;
         Some(format!(
-            "the source of mirror {name} has not answered yet; the process goes on without it \
-             when the request times out"
+            "the source of mirror {name} has not responded yet; the process will continue without \
+             it when the request times out"
         ))
     }
 
@@ -154,7 +154,7 @@ impl View {
                 "the destination cluster cannot be reached: {error}"
             ));
         } else if !destination.reachable && !mirrors.iter().any(has_named_its_id) {
-            missing.push("the destination cluster has not answered yet".to_owned());
+            missing.push("the destination cluster has not responded yet".to_owned());
         }
         if !self.states.is_ready() {
             missing.push("the state topic is not loaded yet".to_owned());
@@ -355,7 +355,7 @@ fn unknown_work<'n>(
 
     let (name, _) = knows_topics.find(|(_, are_known)| !are_known)?;
     Some(format!(
-        "the topics of mirror {name} are not known yet, and no process gets new work before"
+        "the topics of mirror {name} are not known yet, so no new work can be assigned"
     ))
 }
 

@@ -36,7 +36,7 @@ const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
     max_term_width = 100
 )]
 pub struct CommandLine {
-    /// With the file of a pair: the name of the cluster beside this host
+    /// For a pair: the name of the cluster at this host's site
     #[arg(
         long,
         global = true,
@@ -76,63 +76,62 @@ impl CommandLine {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Look at two clusters and write a configuration
+    /// Inspect two clusters and write a configuration file
     ///
-    /// Finds out how both clusters speak (TLS, login) and which topics the source has. Writes a
-    /// commented configuration with them to the file at --config. In a terminal the command asks
-    /// for all that is missing, and offers to run `check` at the end. Stores typed passwords in
-    /// private files beside the configuration. Changes no cluster. Replaces no file without --force
-    /// or your consent.
+    /// Detects the TLS and authentication settings of both clusters and the topics on the source,
+    /// and writes a commented configuration file to --config. In a terminal, the command asks for
+    /// anything that is missing and offers to run `check` at the end. Passwords that you type are
+    /// stored in private files next to the configuration. It does not change the clusters, and
+    /// overwrites a file only with --force or your confirmation.
     #[command(after_help = help::INIT_HELP)]
     Init(InitArgs),
     /// Run the daemon until SIGTERM or SIGINT
     ///
     /// Mirrors all topics that the configuration includes. SIGTERM and SIGINT stop it within 5
-    /// seconds, or 13 while it leads partitions as a broker; a second signal ends it at once. You
-    /// can kill it at any time: it resumes at the end of the destination logs. It reloads the
-    /// mirror tables when the file changes and on SIGHUP.
+    /// seconds, or 13 during a takeover; a second signal stops it immediately. It is safe to kill
+    /// at any time, because it resumes at the destination's end offsets. It reloads the mirror
+    /// sections when the file changes and on SIGHUP.
     Run(ConfigArgs),
-    /// Check the configuration and print the remedy for each obstacle
+    /// Check the configuration and explain how to fix each problem
     ///
-    /// Tests the configuration, connections, cluster ids, API versions, rights and topics. Changes
-    /// nothing. Exits with 1 if a check fails. If a cluster lacks a right, a script at the end
-    /// grants all rights there.
+    /// Tests the configuration, connections, cluster ids, API versions, permissions and topics,
+    /// without changing anything. Exits with 1 if a check fails. If a permission is missing, it
+    /// prints the command that grants it.
     #[command(after_help = help::CHECK_HELP)]
     Check(CheckArgs),
-    /// List the changes that `run` would make at the standby
+    /// List the changes that `run` would make on the standby
     ///
-    /// Compares both clusters and lists changes of topics, partitions, configs, group offsets, ACLs
-    /// and client quotas. The plan reads the state topic: it leaves paused and stopped topics
-    /// alone, as `run` does. It also lists the SCRAM users that only the source has, because you
-    /// must create them yourself. Changes nothing. Exits with 1 if a cluster does not answer or
-    /// `run` would refuse a change.
+    /// Compares both clusters and lists the pending changes to topics, partitions, configs,
+    /// consumer offsets, ACLs and client quotas, without making them. Like `run`, it skips paused
+    /// and stopped topics. It also lists the SCRAM users that exist only on the source, because you
+    /// must create them yourself. Exits with 1 if a cluster is unreachable or a change is blocked.
     #[command(after_help = help::PLAN_HELP)]
     Plan(PlanArgs),
     /// Compare both clusters record by record
     ///
-    /// Reads every mirrored topic on both clusters as a consumer sees it, up to the ends of the
-    /// logs when the command starts. Prints the first difference of each partition. Lag is not a
-    /// difference. Exits with 0 only if all records are equal.
+    /// Reads every mirrored topic on both clusters as a consumer sees it, up to the end offsets at
+    /// the start of the command. Prints the first difference in each partition. Lag does not count
+    /// as a difference. Exits with 0 only if all records are equal.
     Verify(VerifyArgs),
-    /// Prove a failover with a topic of its own, and measure it
+    /// Test and time a failover with a temporary topic
     ///
-    /// Creates a canary topic at one cluster, copies it, fails it over, and uses the
-    /// copy with a consumer group that was copied. Then deletes the topic on both sides. Touches no
-    /// other topic. Needs no running truemirror. Run one drill of a mirror at a time: the next one
-    /// deletes what an interrupted one has left.
+    /// Creates a canary topic on one cluster, mirrors it, fails it over, and resumes a consumer
+    /// group on the other cluster. It then deletes the topic on both. It does not touch other
+    /// topics or need a running truemirror. Run one drill per mirror at a time: each drill cleans
+    /// up after an interrupted one.
     #[command(after_help = help::DRILL_HELP)]
     Drill(DrillArgs),
-    /// Print the configuration for the way back of a mirror without a pair
+    /// Print the configuration for the failback of a one-way mirror
     ///
-    /// Source and destination change places. Comments say what you must fill in or check. Asks no
-    /// cluster; truemirror check does this with the new file.
+    /// Swaps source and destination. Comments mark what you must fill in or check. The command does
+    /// not contact the clusters, so run truemirror check with the new file.
     #[command(after_help = help::REVERSE_HELP)]
     Reverse(ReverseArgs),
-    /// Print a KafkaTopic for each copy, with the configs that it has after a failover
+    /// Print a KafkaTopic for each mirrored topic, with its configs after a failover
     ///
-    /// Strimzi's Topic Operator deletes every topic config that spec.config does not name. Apply
-    /// these resources before you hand a writable topic over to it. Asks only its cluster, and
-    /// changes nothing.
+    /// Strimzi's Topic Operator deletes every topic config that is not in spec.config. Apply these
+    /// resources before you hand a writable topic over to it. The command only reads from the
+    /// destination.
     #[command(after_help = help::STRIMZI_HELP)]
     Strimzi(StrimziArgs),
     /// List the mirrors, with the number of topics in each state
@@ -140,129 +139,127 @@ pub enum Command {
     List(ListArgs),
     /// Show state, lag and errors of every mirrored partition
     ///
-    /// Asks the process at --server, and then all other processes of the destination for the
-    /// offsets of their partitions. If a process does not answer, the output names the process and
-    /// shows its partitions without offsets.
+    /// Queries the process at --server, and then all other processes at its site for the offsets of
+    /// their partitions. If a process does not respond, the output says so and shows its partitions
+    /// without offsets.
     #[command(after_help = help::DESCRIBE_HELP)]
     Describe(DescribeArgs),
-    /// Copy topics that are stopped or were never started; ends a conflict
+    /// Start mirroring stopped or new topics, or resolve a conflict
     ///
-    /// The topics must match mirror.topics.include in the configuration, and no other mirror may
-    /// have them. To leave out topics, use mirror.topics.exclude.
+    /// The topics must match mirror.topics.include in the configuration, and must not belong to
+    /// another mirror. To exclude topics, use mirror.topics.exclude.
     ///
-    /// In a conflict, the cluster that --mirror copies from stays active, and the other one becomes
-    /// its standby. truemirror status prints the command for each choice.
+    /// In a conflict, the source of --mirror stays active, and the other cluster becomes its
+    /// standby. truemirror status prints the command for each choice.
     ///
-    /// A stopped topic continues if the source has all of its records at the same offsets.
-    /// Otherwise mirror.policy.on_divergence decides. With "fail" it becomes FAILED. With
-    /// "recreate" or "truncate" truemirror removes records at the standby: the command shows
-    /// them, and asks for confirmation at a terminal.
+    /// A stopped topic is reused if the source has all of its records at the same offsets.
+    /// Otherwise mirror.policy.on_divergence applies. With "fail", the topic becomes FAILED. With
+    /// "recreate" or "truncate", truemirror removes records from the standby: the command shows
+    /// them first, and asks for confirmation in a terminal.
     #[command(after_help = help::START_HELP)]
     Start(StartArgs),
-    /// Stop copying topics until you resume them
+    /// Pause mirroring until you resume it
     ///
-    /// The copies stay read-only. To make copies writable, use switch or failover.
+    /// The topics stay read-only. To make them writable, use switch or failover.
     #[command(after_help = help::PAUSE_HELP)]
     Pause(PauseArgs),
-    /// Continue paused topics from their last copied offset
+    /// Resume mirroring paused topics
     ///
-    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
-    /// terminal.
+    /// If on_divergence will remove records, the command shows them first, and asks for
+    /// confirmation in a terminal.
     #[command(after_help = help::RESUME_HELP)]
     Resume(ResumeArgs),
-    /// Make the standby active while the other cluster is down; can lose records
+    /// Make the standby active when the other cluster is down; may lose records
     ///
-    /// Before it asks for confirmation, the command says whether the active cluster answers, which
-    /// cluster becomes active, and what can be lost. If the active cluster answers, use switch,
-    /// which loses nothing. Without a terminal the command needs --yes.
+    /// Before it asks for confirmation, the command shows whether the active cluster is reachable,
+    /// which cluster becomes active, and what may be lost. If the active cluster is reachable, use
+    /// switch instead, which loses nothing. Without a terminal, the command needs --yes.
     ///
-    /// With --to or --wait, it ends when the topics are writable. It then names the records that
-    /// were left behind, and the address for the clients. A cluster that has answered during the
-    /// failover may be away for a minute before truemirror goes on without it.
+    /// With --to or --wait, it returns when the topics are writable, and shows what was left behind
+    /// and the address for the clients. If the old cluster responds at first and then becomes
+    /// unreachable, truemirror waits up to a minute for it.
     ///
-    /// In a pair, the other cluster becomes the standby when it is back. Without a pair, only a
-    /// mirror in the other direction leads back.
+    /// In a pair, the old cluster becomes the standby when it comes back. With a one-way mirror,
+    /// failback requires a reverse mirror.
     #[command(after_help = help::FAILOVER_HELP)]
     Failover(StopArgs),
-    /// End the copying of topics and make the copies writable: see failover
+    /// Stop mirroring topics and make them writable: see failover
     ///
-    /// stop and promote are other names of failover, with the same flags and exit codes. They can
-    /// lose records. truemirror failover --help has the details. To interrupt the copying and go on
-    /// later, use pause.
+    /// stop and promote are aliases for failover, with the same flags and exit codes. They may lose
+    /// records; see truemirror failover --help. To suspend mirroring and continue later, use pause.
     #[command(visible_alias = "promote", after_help = help::STOP_HELP)]
     Stop(StopArgs),
-    /// Make the standby active as planned; loses nothing
+    /// Make the standby active in a planned move, without data loss
     ///
-    /// Checks both clusters, waits for the last writes or sets a write fence (--fence), copies the
-    /// last records and commits, and compares the ends of both logs. Only then does the standby
-    /// become active. Ends with 0 and the address for the clients when the topics are writable. If
-    /// the active cluster goes silent or --timeout passes before that, the switch is given up and
-    /// the copying goes on.
+    /// Checks both clusters, waits for writes to stop or sets a write fence (--fence), mirrors the
+    /// remaining records, syncs consumer offsets, and compares the end offsets. Only then does the
+    /// standby become active. Exits with 0 and prints the address for the clients once the topics
+    /// are writable. If the active cluster becomes unreachable or --timeout expires first, the
+    /// switch is aborted and mirroring continues.
     ///
-    /// The switch runs in the daemon. If you interrupt the command, repeat it to follow the switch
-    /// again.
+    /// The switch runs in the daemon. If you interrupt the command, run it again to follow the
+    /// switch.
     #[command(after_help = help::SWITCH_HELP)]
     Switch(SwitchArgs),
 
-    /// End the mirroring permanently, and list what is left to remove
+    /// Stop mirroring permanently, and list the cleanup steps
     ///
     /// Each topic stays on its active cluster, and the other cluster keeps its write fence. Both
-    /// sites of a pair record the command, so a process that starts again copies, fences and deletes
-    /// nothing. The command is refused while a topic has no writable cluster, while rescued records
-    /// wait, or while a process runs an older version.
+    /// sites of a pair record the command, so even a restarted process leaves the topics alone. The
+    /// command is rejected while a topic is not writable anywhere, while rescued records have not
+    /// been replayed, or while a process runs an older version.
     ///
-    /// It deletes nothing itself, but prints the commands that remove what truemirror has left.
-    /// Repeat it to print them again.
+    /// It deletes nothing itself, but prints the commands that remove truemirror's topics, groups
+    /// and ACLs. You can run it again to see them.
     #[command(after_help = help::FINISH_HELP)]
     Finish(FinishArgs),
-    /// Retry FAILED partitions or a repair now, or acknowledge a task
+    /// Retry FAILED partitions, approve a repair, or dismiss a message
     ///
-    /// Also retries partitions that wait for an operator, and acknowledges gaps and missed
-    /// deletions. Remove the cause first: truemirror describe --failed shows it. After a failover
-    /// it acknowledges the records that were left at the other cluster, and later writes
-    /// there, whose watch then ends.
+    /// Fix the cause first: truemirror describe --failed shows it. The command also acknowledges
+    /// gaps and missed tombstones. After a failover, it acknowledges the records that were left on
+    /// the old cluster, and stops watching that cluster for late writes.
     ///
-    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
-    /// terminal.
+    /// If on_divergence will remove records, the command shows them first, and asks for
+    /// confirmation in a terminal.
     #[command(after_help = help::RECOVER_HELP)]
     Recover(ResumeArgs),
-    /// Send rescued records to their topic at the active cluster
+    /// Send rescued records to their topic on the active cluster
     ///
-    /// Partition, order, key, value, headers and timestamp stay, and the records get new offsets.
-    /// Each record arrives once for read_committed consumers. After a kill or an error, repeat the
-    /// command: it goes on where it was. In a compacted topic, a key that has got a record since
-    /// the failover keeps it.
+    /// The records keep their partition, order, key, value, headers and timestamp, but get new
+    /// offsets. read_committed consumers receive each record once. If the command is interrupted,
+    /// run it again to continue. In a compacted topic, keys that were written since the failover
+    /// keep their newer values.
     ///
-    /// --topics takes the names of topics or of rescue topics. Only a name selects an internal
-    /// topic of Kafka Streams, Kafka Connect or a schema registry. The command deletes nothing. It
-    /// needs both clusters, but no running truemirror.
+    /// --topics accepts the names of topics or rescue topics. Internal topics of Kafka Streams,
+    /// Kafka Connect or a schema registry are replayed only if you list them by name. The command
+    /// deletes nothing. It needs both clusters, but not a running truemirror.
     #[command(after_help = help::REPLAY_HELP)]
     Replay(ReplayArgs),
-    /// Forget a mirror whose topics are all stopped
+    /// Delete a mirror whose topics are all stopped
     ///
-    /// Removes the states of the mirror and deletes no topic. If the mirror is still in the
-    /// configuration, it begins again after a restart of its processes.
+    /// Removes the mirror's state, but no topics. If the mirror is still in the configuration, it
+    /// starts again when its processes restart.
     #[command(after_help = help::DELETE_HELP)]
     Delete(DeleteArgs),
-    /// Create an entry for the users file of the listener
+    /// Create an entry for the listener's users file
     ///
-    /// Asks for the password twice and does not show it. If standard input is not a terminal, its
-    /// first line is the password. Prints a table for listener.sasl.users_file. The table has a
-    /// hash instead of the password. Keep the file private, because a reader can test passwords
-    /// against the hash. A running truemirror uses the changed file from the next login on.
+    /// Prompts for the password twice. If standard input is not a terminal, its first line is the
+    /// password. Prints a section for listener.sasl.users_file, with a hash of the password. Keep
+    /// the file private, because anyone who can read it can test passwords against the hash. A
+    /// running truemirror picks up the change without a restart.
     #[command(after_help = help::USER_HELP)]
     User(UserArgs),
-    /// Copy the state topic to another name
+    /// Copy the state topic to a new name
     ///
-    /// Use it if the brokers reserve the name of the state topic. End all truemirror processes of
-    /// the destination first. Afterwards set state.topic to the new name, and start the processes.
-    /// The old topic stays as it is.
+    /// Use this if the brokers reserve the name of the state topic. Stop all truemirror processes
+    /// for the destination first. Afterwards, set state.topic to the new name and start the
+    /// processes. The old topic is left unchanged.
     #[command(after_help = help::MOVE_STATES_HELP)]
     MoveStates(MoveStatesArgs),
-    /// Show the active cluster, whether a switch would work, and all tasks
+    /// Show the active cluster, whether a switch is ready, and what needs attention
     ///
-    /// Asks a running process of either site. If no process answers, reads both clusters and their
-    /// state topics with the logins of the configuration.
+    /// Queries a running process at either site. If none responds, it reads both clusters and their
+    /// state topics directly, with the credentials in the configuration.
     #[command(after_help = help::STATUS_HELP)]
     Status(StatusArgs),
 }
@@ -275,8 +272,8 @@ pub struct CheckArgs {
     /// Print JSON instead of a table
     #[arg(long)]
     pub json: bool,
-    /// Test only the file and the files that it names, without a network. Exit with 78 if one is
-    /// wrong
+    /// Check only the configuration file and the files that it refers to, without using the
+    /// network. Exits with 78 if one is invalid
     #[arg(long, conflicts_with_all = ["only_grants", "work"])]
     pub offline: bool,
     #[command(flatten)]
@@ -340,7 +337,7 @@ fn with_groups(program: clap::Command) -> clap::Command {
             let about = command.get_about().cloned().unwrap_or_default();
             list.push_str(&format!("  {name:<13}{about}\n"));
             for alias in command.get_visible_aliases() {
-                list.push_str(&format!("  {alias:<13}Another name of {command}\n"));
+                list.push_str(&format!("  {alias:<13}Alias for {command}\n"));
             }
         }
         list.push('\n');

@@ -4,42 +4,42 @@ pub const AFTER_HELP: &str = "\
 Examples:
   truemirror init --config truemirror.toml
   truemirror check --config truemirror.toml
-  truemirror run --config truemirror.toml --site us
+  truemirror run --config truemirror.toml --site west
   truemirror status
-  truemirror switch --to us
-  truemirror failover --to us
+  truemirror switch --to west
+  truemirror failover --to west
   RUST_LOG=info,truemirror::kafka=debug truemirror run
 
 Exit codes:
   0   done
-  1   refused or failed
-  2   wrong usage
+  1   rejected or failed
+  2   invalid usage
   3   failover: it would lose more than --max-loss or --max-lag allow
-  4   status: a switch would work, but there are tasks; replay: done, but keys have raced
-  5   failover: writable, but records were left at a cluster that answers
-  78  bad configuration: the output lists every fault with line and column";
+  4   status: ready to switch, but action is needed; replay: done, but keys were written concurrently
+  5   failover: writable, but records were left on a reachable cluster
+  78  invalid configuration: the output lists every error with its line and column";
 
 pub const INIT_HELP: &str = "\
 Examples:
   truemirror init --config truemirror.toml
   truemirror init --config truemirror.toml --from mm2.properties
-  truemirror init --source kafka.eu:9092 --destination kafka.us:9092 --pair eu,us
-  truemirror init --source kafka.eu.example.org:9093 --source-security username=truemirror \\
-    --source-security password_file=/etc/truemirror/eu-password --destination \
-                         kafka.us.example.org:9092 \\
-    --topics 'orders,payments-.*' --mirror eu-to-us";
+  truemirror init --source kafka.east:9092 --destination kafka.west:9092 --pair east,west
+  truemirror init --source kafka.east.example.org:9093 --source-security username=truemirror \\
+    --source-security password_file=/etc/truemirror/east-password --destination \
+                         kafka.west.example.org:9092 \\
+    --topics 'orders,payments-.*' --mirror east-to-west";
 
 pub const CHECK_HELP: &str = "\
 Examples:
   truemirror check --config truemirror.toml
   truemirror check --offline && systemctl restart truemirror
   truemirror check --grants --for drill,failback
-  truemirror check --grants --side source --admin-config eu-admin.properties | sh -e";
+  truemirror check --grants --side source --admin-config east-admin.properties | sh -e";
 
 pub const PLAN_HELP: &str = "\
 Examples:
   truemirror plan --config truemirror.toml
-  truemirror plan --config truemirror.toml --mirror eu-to-us
+  truemirror plan --config truemirror.toml --mirror east-to-west
   truemirror plan --json | jq '.rows[] | select(.action == \"create\")'";
 
 pub const DRILL_HELP: &str = "\
@@ -49,12 +49,12 @@ Examples:
 
 pub const STRIMZI_HELP: &str = "\
 Example:
-  truemirror strimzi --mirror eu-to-us --cluster us > topics.yaml";
+  truemirror strimzi --mirror east-to-west --cluster west > topics.yaml";
 
 pub const REVERSE_HELP: &str = "\
 Example:
-  truemirror reverse --config eu-to-us.toml > us-to-eu.toml
-  truemirror check --config us-to-eu.toml";
+  truemirror reverse --config east-to-west.toml > west-to-east.toml
+  truemirror check --config west-to-east.toml";
 
 pub const LIST_HELP: &str = "\
 Example:
@@ -69,7 +69,7 @@ Examples:
 
 pub const START_HELP: &str = "\
 Example:
-  truemirror start --mirror eu-to-us --topics 'orders,payments-.*' --dry-run";
+  truemirror start --mirror east-to-west --topics 'orders,payments-.*' --dry-run";
 
 pub const PAUSE_HELP: &str = "\
 Example:
@@ -81,26 +81,26 @@ Example:
 
 pub const FAILOVER_HELP: &str = "\
 Examples:
-  truemirror failover --to us --dry-run                  # shows the loss, changes nothing
-  truemirror failover --to us
-  truemirror failover --to us --topics orders
-  truemirror failover --to us --yes --max-lag 2m         # for scripts: refuses a larger loss
-  truemirror failover --to us --yes --abandon-source     # ends the wait for the other cluster
+  truemirror failover --to west --dry-run                  # shows the loss, changes nothing
+  truemirror failover --to west
+  truemirror failover --to west --topics orders
+  truemirror failover --to west --yes --max-lag 2m         # for scripts: exits if more would be lost
+  truemirror failover --to west --yes --abandon-source     # stops waiting for the other cluster
 
-Exit codes: 0 done, 1 refused or not writable in time, 2 no terminal and no --yes, 3 above a limit,
-5 writable, but records were left at a cluster that answers";
+Exit codes: 0 done, 1 rejected or not writable in time, 2 no terminal and no --yes, 3 above a limit,
+5 writable, but records were left on a reachable cluster";
 
 pub const STOP_HELP: &str = "\
 Examples:
-  truemirror stop --mirror eu-to-us --topics orders --dry-run
-  truemirror stop --mirror eu-to-us --topics orders --wait";
+  truemirror stop --mirror east-to-west --topics orders --dry-run
+  truemirror stop --mirror east-to-west --topics orders --wait";
 
 pub const SWITCH_HELP: &str = "\
 Examples:
-  truemirror switch --to us --dry-run     # checks, and names the active clients
-  truemirror switch --to us
-  truemirror switch --to us --fence       # stops the producers by an ACL
-  truemirror switch --to us --topics orders --yes";
+  truemirror switch --to west --dry-run     # checks, and lists the active clients
+  truemirror switch --to west
+  truemirror switch --to west --fence       # blocks the producers with an ACL
+  truemirror switch --to west --topics orders --yes";
 
 pub const FINISH_HELP: &str = "\
 Examples:
@@ -116,13 +116,13 @@ pub const REPLAY_HELP: &str = "\
 Examples:
   truemirror replay --all --dry-run
   truemirror replay --topics orders --yes
-  truemirror check --grants --for replay     # prints its rights
+  truemirror check --grants --for replay     # prints the required ACLs
 
-Exit codes: 0 done, 4 done but keys have raced, 1 refused or failed";
+Exit codes: 0 done, 4 done but keys were written concurrently, 1 rejected or failed";
 
 pub const DELETE_HELP: &str = "\
 Example:
-  truemirror delete --mirror eu-to-us --dry-run";
+  truemirror delete --mirror east-to-west --dry-run";
 
 pub const USER_HELP: &str = "\
 Examples:
@@ -137,14 +137,14 @@ Output:
   roles = [\"operator\"]
   credential = \"SCRAM-SHA-512$16384:...\"
 
-Each user has one table in the file. To change a password, remove the old table first.";
+Each user has one section in the file. To change a password, remove the old section first.";
 
 pub const STATUS_HELP: &str = "\
 Examples:
   truemirror status
   truemirror status --json | jq .ready
 
-Exit codes: 0 a switch would work, 4 it would work but there are tasks, 1 it would not work";
+Exit codes: 0 ready to switch, 4 ready but action is needed, 1 not ready";
 
 pub const MOVE_STATES_HELP: &str = "\
 Examples:

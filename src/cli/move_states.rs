@@ -61,14 +61,14 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
 
         let after = log_ranges(&cluster, from, new.partitions).await?;
         if after != before {
-            let text = format!("a process has written to {from} meanwhile; end all processes");
+            let text = format!("a process wrote to {from} during the move; stop all processes");
             return Err(text.into());
         }
         Result::Ok(records)
     };
     let records = Box::pin(copying).await.map_err(|error| {
         format!(
-            "{}. Topic {to} is incomplete: delete it, and repeat the command",
+            "{}. Topic {to} is incomplete: delete it and try again",
             chain(&*error)
         )
     })?;
@@ -99,8 +99,8 @@ fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
     let old = metadata.topics.get(from);
     let Some(old) = old.filter(|topic| topic.error.is_none()) else {
         return Err(format!(
-            "the destination does not show the state topic {from}; state.topic must still have \
-             the old name"
+            "the destination does not have the state topic {from}; state.topic must still be set \
+             to the old name"
         )
         .into());
     };
@@ -108,8 +108,8 @@ fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
     let new = metadata.topics.get(to);
     if new.is_some_and(|topic| topic.error.is_none() || topic.is_internal) {
         return Err(format!(
-            "topic {to} exists or is reserved; choose another name, or delete the remains of an \
-             interrupted move"
+            "topic {to} already exists or is reserved; choose a different name, or delete what an \
+             interrupted move left behind"
         )
         .into());
     }
@@ -133,7 +133,7 @@ async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> 
 
             if Instant::now() > deadline {
                 return Err(format!(
-                    "group {group} still has members; end all truemirror processes of this \
+                    "group {group} still has members; stop all truemirror processes for this \
                      destination first"
                 )
                 .into());
@@ -156,8 +156,8 @@ async fn log_ranges(
 
     let mut ranges = Vec::new();
     for (name, ends) in read_ends(cluster, &names, &VerifyOptions::default()).await {
-        let ends =
-            ends.map_err(|error| format!("cannot read the ends of {name}: {}", chain(&error)))?;
+        let ends = ends
+            .map_err(|error| format!("cannot read the end offsets of {name}: {}", chain(&error)))?;
         ranges.push((name, ends.log_start..ends.high_watermark));
     }
     ranges.sort_by_key(|(name, _)| name.partition);
@@ -197,7 +197,7 @@ async fn copy_partition(
         let appending = append_once(&mut appender, &batch.records, copied..end);
         let appended = timeout(request_timeout, appending)
             .await
-            .unwrap_or_else(|_| Err("its leader does not respond".to_owned()));
+            .unwrap_or_else(|_| Err("its leader is not responding".to_owned()));
         appended.map_err(|error| format!("cannot write to {new}: {error}"))?;
         copied = end;
     }
@@ -216,7 +216,7 @@ async fn append_once(
             Standing::Compare { .. } => appender.compared(Comparison::Equal),
             Standing::Ready { cursor } if cursor == offsets.end => return Ok(()),
             Standing::Ready { cursor } if cursor != offsets.start => {
-                return Err("another program writes to it".to_owned());
+                return Err("another producer is writing to it".to_owned());
             }
             Standing::Ready { .. } => match appender.append(records.to_vec()).await {
                 Appended::Yes { .. } | Appended::Doubt => {}

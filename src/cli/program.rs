@@ -85,7 +85,7 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
 
     let running = daemon(config, args.config.clone());
     runtime.block_on(running).map_err(|reason| {
-        error!(error = %reason.message, "truemirror exits because of an error");
+        error!(error = %reason.message, "truemirror is exiting because of an error");
         let exit_code = if reason.is_bad_config {
             exit::BAD_CONFIG
         } else {
@@ -107,9 +107,9 @@ fn require_site(config: &Config) -> Result<(), String> {
             destination,
         } = config.cluster_names(mirror);
         return Err(format!(
-            "the file is that of a pair: name the cluster beside this host with --site {source} \
-             or --site {destination}, or in TRUEMIRROR_SITE; with docker run, put \
-             -e TRUEMIRROR_SITE=CLUSTER before the image"
+            "this configuration file describes a pair: specify this host's site with --site \
+             {source} or --site {destination}, or in TRUEMIRROR_SITE; with docker run, put -e \
+             TRUEMIRROR_SITE=CLUSTER before the image"
         ));
     }
     Ok(())

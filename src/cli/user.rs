@@ -22,7 +22,7 @@ pub struct UserArgs {
     /// destination, which also writes states
     #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role_parser())]
     pub roles: Vec<Role>,
-    /// Log in with a certificate instead of a password (needs listener.tls.client_ca_file)
+    /// Authenticate with a certificate instead of a password (needs listener.tls.client_ca_file)
     #[arg(long)]
     pub certificate: bool,
 }
@@ -42,7 +42,7 @@ pub enum UserError {
     #[error(transparent)]
     Typed(#[from] StdinError),
     /// The repeated password is different.
-    #[error("the two passwords differ")]
+    #[error("the passwords do not match")]
     Differ,
     /// A listener would refuse the password.
     #[error("{0}")]

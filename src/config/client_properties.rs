@@ -101,7 +101,7 @@ pub(super) fn read(
         info!(
             file = %file.display(),
             %keys,
-            "truemirror ignores these keys of the properties file"
+            "truemirror ignores these settings in the properties file"
         );
     }
     Ok(security)
@@ -109,9 +109,8 @@ pub(super) fn read(
 
 /// Refuses the settings that are left and would change this security. Returns the others.
 fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<String> {
-    const UNSUPPORTED: &str = "would change TLS or the login, but truemirror does not support it; \
-                               remove it, or use the keys of the security table in place of the \
-                               file";
+    const UNSUPPORTED: &str = "affects TLS or authentication, but truemirror does not support it; \
+                               remove it, or use the security section instead of the file";
 
     let has_token = matches!(security.sasl, Some(Sasl::OauthBearer(_)));
     let matters = |name: &str| {
@@ -191,11 +190,11 @@ fn protocol_remedy(key: &str) -> Option<String> {
     let is_alike = dotted == "protocol" || dotted.ends_with(PROTOCOL);
     (is_alike && is_name(key)).then(|| match key.strip_suffix(PROTOCOL) {
         Some(prefix) => format!(
-            "the file has {key}: to use these keys, set properties_prefix = {prefix:?} in the \
-             security table"
+            "the file has {key}: to use these settings, set properties_prefix = {prefix:?} in the \
+             security section"
         ),
         None => format!(
-            "the file has {key}, which is no key of Kafka, allowed: only Kafka's keys in a \
+            "the file has {key}, which is not a Kafka setting, allowed: only Kafka settings in a \
              properties file, and none of them in TOML"
         ),
     })
@@ -299,8 +298,7 @@ fn file_or_pem(
     let has = |part: &str| file.text.contains(part);
     let has_setting = has("=") && ["ssl.", "sasl.", "password"].into_iter().any(has);
     if has_setting || has("-----BEGIN") || has("\0") {
-        let message =
-            "has more than the path of a file; look for a backslash at the end of its line";
+        let message = "contains more than a file path; look for a backslash at the end of its line";
         settings.refuse(&file, message);
     }
 
@@ -437,8 +435,8 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
 
     let mut require = |name: &str| {
         let remedy = format!(
-            "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of \
-             its own: for such a login set username and password_file beside properties_file"
+            "set it, or the option {name} in sasl.jaas.config. truemirror does not read separate \
+             JAAS files: in that case, set username and password_file next to properties_file"
         );
         let key = format!("sasl.{name}");
         let option = format!("{OPTION}{name}");
@@ -486,8 +484,8 @@ fn read_issuer(settings: &mut Settings<'_>, mut issuer: TokenIssuer) -> Option<T
         "sasl.oauthbearer.jwt.retriever.class",
     ];
     const ALLOWED: &str = "Kafka's or Strimzi's class for client credentials, or that of Amazon \
-                           MSK or Google; for other tokens use oauth_token_file or \
-                           oauth_token_command in place of the file";
+                           MSK or Google; for other tokens, use oauth_token_file or \
+                           oauth_token_command instead of the file";
 
     let mut is_supported = true;
     for key in CLASS_KEYS {
@@ -551,7 +549,7 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         .take(&["jaas:oauth.refresh.token"])
         .or_else(|| settings.take(&["jaas:oauth.access.token"]));
     if let Some(token) = fixed_token {
-        let message = "is not supported; use oauth_token_command or oauth_token_file in place of \
+        let message = "is not supported; use oauth_token_command or oauth_token_file instead of \
                        the properties file";
         settings.refuse(&token, message);
     }
@@ -561,8 +559,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         && !url.text.starts_with("http://")
         && !url.text.starts_with("https://")
     {
-        let message = "is no http or https URL; for a token in a file use oauth_token_file in \
-                       place of the properties file";
+        let message = "is not an http or https URL; for a token in a file, use oauth_token_file \
+                       instead of the properties file";
         settings.refuse(url, message);
         return None;
     }
@@ -758,24 +756,24 @@ mod tests {
         let sasl = "security.protocol=SASL_SSL\n";
         for (start, text, wanted) in [
             ("", "security.protocol=TLS", "security.protocol: found TLS"),
-            ("", "security.protcol=SSL", "security.protcol: would change"),
+            ("", "security.protcol=SSL", "security.protcol: affects TLS"),
             ("", "security.protocol=", "security.protocol: is empty"),
-            ("", "protocol = \"SSL\"", "has protocol, which is no key"),
-            ("", "KAFKA_SECURITY_PROTOCOL=SSL", "is no key of Kafka"),
+            (
+                "",
+                "protocol = \"SSL\"",
+                "has protocol, which is not a Kafka setting",
+            ),
+            ("", "KAFKA_SECURITY_PROTOCOL=SSL", "is not a Kafka setting"),
             (TLS, "ssl.truststore.location=", "location: is empty"),
-            (TLS, "ssl.ca.location=\\u0000{}", "more than the path"),
+            (TLS, "ssl.ca.location=\\u0000{}", "more than a file path"),
             (
                 TLS,
                 "ssl.truststore.location=a\\\nsasl.jaas.config=M required password=hunter2;",
-                "more than the path",
+                "more than a file path",
             ),
             ("", "a.security.protocol=SSL", "properties_prefix = \"a.\""),
-            (
-                TLS,
-                "ssl.cipher.suites=x",
-                "ssl.cipher.suites: would change",
-            ),
-            (TLS, "ssl.crl.location=x", "ssl.crl.location: would change"),
+            (TLS, "ssl.cipher.suites=x", "ssl.cipher.suites: affects TLS"),
+            (TLS, "ssl.crl.location=x", "ssl.crl.location: affects TLS"),
             (TLS, "ssl.enabled.protocols=TLSv1.3", "found TLSv1.3"),
             (
                 TLS,
@@ -797,7 +795,7 @@ mod tests {
             (
                 TLS,
                 "ssl.keystore.location=a\\\nssl.key.password=hunter2",
-                "more than the path",
+                "more than a file path",
             ),
             (
                 sasl,
@@ -813,7 +811,7 @@ mod tests {
                 sasl,
                 "sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=a.IAMLoginModule required \
                  awsRoleSecretAccessKey=hunter2;",
-                "(option awsRoleSecretAccessKey): would change",
+                "(option awsRoleSecretAccessKey): affects TLS",
             ),
             (
                 sasl,
@@ -824,7 +822,7 @@ mod tests {
             (
                 SCRAM,
                 "sasl.jaas.config=ScramLoginModule required p=\"hunter2",
-                "cannot be understood",
+                "cannot be parsed",
             ),
             (
                 SCRAM,

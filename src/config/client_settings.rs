@@ -150,8 +150,8 @@ impl<'p> Settings<'p> {
 
         if let Some(other) = keys.iter().find(|key| properties.get(key) != value) {
             let message = format!(
-                "differs from {first}, allowed: one value, because truemirror has one login \
-                     for all requests to a cluster"
+                "differs from {first}, allowed: one value, because truemirror uses the same \
+                 credentials for all requests to a cluster"
             );
             self.report(other.clone(), &message);
         } else if name == HOST_NAMES
@@ -159,8 +159,8 @@ impl<'p> Settings<'p> {
             && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
         {
             let message = format!(
-                "switches off the check of host names only for some clients, allowed: \
-                     {prefix}{name} for all, or no such key"
+                "disables host name verification only for some clients, allowed: {prefix}{name} \
+                 for all, or no such setting"
             );
             self.report(first.clone(), &message);
         }
@@ -239,7 +239,7 @@ impl<'p> Settings<'p> {
     /// Records that two settings exclude each other.
     pub(super) fn refuse_both(&mut self, first: &Setting, second: &Setting) {
         let first = first.origin.name();
-        let message = format!("{first} is also set, allowed: only one of both keys");
+        let message = format!("{first} is also set, allowed: only one of the two");
         self.refuse(second, &message);
     }
 

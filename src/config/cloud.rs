@@ -41,8 +41,8 @@ impl AwsLogin {
 /// Reads the provider, if the table names one.
 pub(super) fn read_provider(section: &Section<'_>) -> Option<CloudProvider> {
     const PROVIDERS: [(&str, bool); 2] = [("\"aws\"", true), ("\"google\"", false)];
-    const NEEDS_AWS: &str = "has no effect without oauth_provider = \"aws\", allowed: set that \
-                             provider, or remove the key";
+    const NEEDS_AWS: &str =
+        "has no effect without oauth_provider = \"aws\"; set that provider, or remove this setting";
 
     let is_aws = section.choice("oauth_provider", false, &PROVIDERS);
     let aws = section.only_if(is_aws, NEEDS_AWS, || read_aws(section));

@@ -333,8 +333,8 @@ impl<'d> Section<'d> {
         };
 
         if line.text.contains(SHELL_CHARACTERS) {
-            let message = "has characters of a shell, but no shell runs it, allowed: a list with \
-                           one text for each word, such as [\"sh\", \"-c\", \"a | b\"]";
+            let message = "contains shell syntax, but is not run by a shell, allowed: a list with \
+                           one string for each argument, such as [\"sh\", \"-c\", \"a | b\"]";
             self.report(key, line.at, message);
         }
         line.parts(line.text.split_whitespace())
@@ -352,14 +352,14 @@ impl<'d> Section<'d> {
     pub(super) fn optional_text(&self, key: &'static str) -> Option<Text> {
         let value = self.value(key, KeyType::Text)?;
         match value.get_ref().as_str() {
-            Some("") => self.refuse(key, value, "a text that is not empty"),
+            Some("") => self.refuse(key, value, "a non-empty string"),
             Some(text) => {
                 return Some(Text {
                     text: text.to_owned(),
                     at: value.span().start,
                 });
             }
-            None => self.refuse(key, value, "a text in quotes"),
+            None => self.refuse(key, value, "a quoted string"),
         }
         None
     }
@@ -386,7 +386,7 @@ impl<'d> Section<'d> {
                 .collect();
         };
         let Some(array) = value.get_ref().as_array() else {
-            self.refuse(key, value, "a list of texts, such as [\"a\", \"b\"]");
+            self.refuse(key, value, "a list of strings, such as [\"a\", \"b\"]");
             return Vec::new();
         };
 
@@ -397,7 +397,7 @@ impl<'d> Section<'d> {
                     text: text.to_owned(),
                     at: item.span().start,
                 }),
-                None => self.refuse(key, item, "a text in quotes"),
+                None => self.refuse(key, item, "a quoted string"),
             }
         }
         texts
@@ -516,7 +516,7 @@ impl<'d> Section<'d> {
         let span = self.lookup(key).map(Spanned::span);
         let written = span.and_then(|span| self.document.text.get(span));
         let message = match written.and_then(|written| variable_remedy(key, written)) {
-            Some(remedy) => format!("{message}; truemirror does not replace ${{...}}: {remedy}"),
+            Some(remedy) => format!("{message}; truemirror does not expand ${{...}}: {remedy}"),
             None => message.to_owned(),
         };
         self.document.report(at, self.key(key), message);
@@ -554,8 +554,8 @@ impl<'d> Section<'d> {
                 continue;
             }
             let message = match nearest(key, &known) {
-                Some(near) => format!("unknown key; did you mean {near}?"),
-                None => format!("unknown key; allowed here: {}", known.join(", ")),
+                Some(near) => format!("unknown setting; did you mean {near}?"),
+                None => format!("unknown setting; allowed here: {}", known.join(", ")),
             };
             self.report(key, name.span().start, &message);
         }
@@ -656,7 +656,7 @@ fn look_alike_hint(line: &str) -> Option<String> {
             _ => return None,
         };
         Some(format!(
-            "; the line has {name} (U+{:04X}), so type it again",
+            "; the line contains {name} (U+{:04X}), so retype it",
             u32::from(character)
         ))
     })

@@ -6,7 +6,7 @@ use std::str::Chars;
 
 use zeroize::Zeroizing;
 
-const MALFORMED: &str = "cannot be understood, allowed: one login module, such as MODULE required \
+const MALFORMED: &str = "cannot be parsed, allowed: one login module, such as MODULE required \
                          username=\"a\" password=\"b\";";
 
 /// A login module.

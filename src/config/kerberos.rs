@@ -70,8 +70,8 @@ fn keytab_path(name: &str) -> PathBuf {
 }
 
 pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLogin> {
-    const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror \
-                          reads no ticket cache and no JAAS file";
+    const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror does \
+                          not read ticket caches or JAAS files";
 
     // These options of Java's login module change nothing for a login with a keytab.
     for option in [

@@ -85,8 +85,8 @@ fn check_memory(limits: &Section<'_>, memory_bytes: usize, mirrors: &[Mirror]) {
 
     if memory_bytes < largest_fetch_bytes {
         let message = format!(
-            "{memory_bytes} bytes are less than a mirror.fetch.max_bytes of \
-             {largest_fetch_bytes}, allowed: at least that, because an answer must fit"
+            "{memory_bytes} bytes is less than a mirror.fetch.max_bytes of {largest_fetch_bytes}, \
+             allowed: at least that, because a Fetch response must fit"
         );
         limits.report_at_value("memory", &message);
     }
@@ -97,7 +97,7 @@ fn read_mirrors(root: &Section<'_>, destination: &Destination, state_topic: &str
     if !root.has("mirror") || (sections.is_empty() && root.is_empty_list("mirror")) {
         root.report_at_value(
             "mirror",
-            "no mirror is configured; there must be at least one table [[mirror]]",
+            "no mirror is configured; add at least one [[mirror]] section",
         );
     }
 
@@ -105,7 +105,10 @@ fn read_mirrors(root: &Section<'_>, destination: &Destination, state_topic: &str
     for section in sections {
         let mirror = read_mirror(&section, destination, state_topic, &mirrors);
         if mirror.policy.fence_standby && mirror.pair.is_none() {
-            section.report_at_value("policy", "fence_standby needs the key pair in [[mirror]]");
+            section.report_at_value(
+                "policy",
+                "fence_standby requires the pair setting in [[mirror]]",
+            );
         }
         section.finish();
         mirrors.push(mirror);
@@ -235,8 +238,8 @@ fn read_bind(
 
     if !bind.ip().is_loopback() && !may_expose {
         let message = format!(
-            "other machines can reach {bind} without TLS and login, allowed: a loopback address, \
-             or this address together with {remedy}, or with insecure = true"
+            "other machines can reach {bind} without TLS and authentication, allowed: a loopback \
+             address, or this address together with {remedy}, or with insecure = true"
         );
         section.report("bind", text.at, &message);
     }
@@ -322,7 +325,7 @@ fn read_mirror(
     state_topic: &str,
     earlier: &[Mirror],
 ) -> Mirror {
-    let name = section.required_text("name", "\"eu-to-us\"");
+    let name = section.required_text("name", "\"east-to-west\"");
     if let Some(name) = &name {
         check_name(section, name, earlier);
     }
@@ -416,8 +419,8 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
     for ListedServer { address, at } in &servers {
         if destination.bootstrap_servers.contains(address) {
             let message = format!(
-                "{address} is also a bootstrap server of [destination], allowed: another cluster, \
-                 because the copy has the same topic names"
+                "{address} is also a bootstrap server of [destination], allowed: a different \
+                 cluster, because mirrored topics keep their names"
             );
             section.report(SERVERS, *at, &message);
         }
@@ -574,8 +577,8 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
     if fill.method == Method::Takeover && destination.takeover.is_none() {
         section.report_at_value(
             "method",
-            "\"takeover\" needs the table [destination.takeover], because truemirror must join \
-             the brokers of the destination to do it",
+            "\"takeover\" requires [destination.takeover], because truemirror must join the \
+             destination as a broker",
         );
     }
     fill
@@ -604,8 +607,8 @@ fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
     if policy.on_divergence == OnDivergence::Truncate && destination.takeover.is_none() {
         section.report_at_value(
             "on_divergence",
-            "\"truncate\" needs the table [destination.takeover], because truemirror must join \
-             the brokers of the destination to do it",
+            "\"truncate\" requires [destination.takeover], because truemirror must join the \
+             destination as a broker",
         );
     }
     policy

@@ -49,7 +49,7 @@ pub struct PropertiesError {
 pub enum PropertiesSyntaxError {
     #[error("{0}")]
     Encoding(&'static str),
-    #[error("line {line} has a \\u that is no character; write a backslash as \\\\")]
+    #[error("line {line} has an invalid \\u escape; write a backslash as \\\\")]
     Escape { line: usize },
 }
 
@@ -267,9 +267,12 @@ mod tests {
     #[test]
     fn errors_name_the_cause_and_no_value() {
         for (bytes, wanted) in [
-            (&b"a=1\nb=C:\\users\\hunter2"[..], "line 2 has a \\u"),
-            (b"a=hunter2\\ud83d", "line 1 has a \\u"),
-            (b"a=hunter2\\u00", "line 1 has a \\u"),
+            (
+                &b"a=1\nb=C:\\users\\hunter2"[..],
+                "line 2 has an invalid \\u",
+            ),
+            (b"a=hunter2\\ud83d", "line 1 has an invalid \\u"),
+            (b"a=hunter2\\u00", "line 1 has an invalid \\u"),
             (b"a\0=\0", "UTF-16 without a byte-order mark"),
         ] {
             let said = Properties::parse(bytes).unwrap_err().to_string();

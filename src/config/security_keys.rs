@@ -105,8 +105,7 @@ fn read_keys(section: &Section<'_>) -> Security {
 
 fn needs_protocol(protocols: &str) -> String {
     format!(
-        "has no effect without protocol = {protocols}, allowed: set that protocol, or remove the \
-         key"
+        "has no effect without protocol = {protocols}; set that protocol, or remove this setting"
     )
 }
 
@@ -244,7 +243,7 @@ fn read_other_token_origin(section: &Section<'_>) -> Option<TokenOrigin> {
 
     let mut origins = ORIGINS.into_iter().filter(|key| section.has(key));
     if let (Some(first), Some(second)) = (origins.next(), origins.next()) {
-        let message = format!("{first} is also set, allowed: only one origin of tokens");
+        let message = format!("{first} is also set, allowed: only one token source");
         section.report_at_value(second, &message);
     }
     if section.has(COMMAND) && words.first().is_none_or(|program| program.text.is_empty()) {
@@ -407,6 +406,6 @@ pub(super) fn read_secret_source(
 }
 
 fn report_both(section: &Section<'_>, first: &str, second: &'static str) {
-    let message = format!("{first} is also set, allowed: only one of both keys");
+    let message = format!("{first} is also set, allowed: only one of the two");
     section.report_at_value(second, &message);
 }

@@ -64,9 +64,9 @@ pub(super) fn read_servers(
                 Ok(Server { address, scheme }) => {
                     if let Some(scheme) = scheme.filter(|scheme| *scheme != protocol) {
                         let message = format!(
-                            "{scheme}:// in front of {address} contradicts the protocol \
-                             {protocol} of the security table, allowed: remove {scheme}://, or \
-                             set protocol = \"{scheme}\" there"
+                            "the {scheme}:// prefix of {address} contradicts the protocol \
+                             {protocol} in the security section; remove {scheme}://, or set \
+                             protocol = \"{scheme}\" there"
                         );
                         section.report(key, text.at, &message);
                     }

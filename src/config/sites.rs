@@ -8,10 +8,13 @@ use toml::de::{DeTable, DeValue};
 /// Why a file has no configuration for a site.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SiteError {
-    #[error("the file has no table [site.{site}]; add it, or leave out --site and TRUEMIRROR_SITE")]
+    #[error(
+        "the configuration file has no [site.{site}] section; add it, or omit --site and \
+         TRUEMIRROR_SITE"
+    )]
     NoSiteTable { site: String },
     #[error(
-        "the file of a pair needs one named [[mirror]], and different names in [destination] and \
+        "a pair configuration needs one named [[mirror]], and different names in [destination] and \
          [mirror.source]"
     )]
     NotAPair,

@@ -35,7 +35,7 @@ const HOST: &str = "TRUEMIRROR_HOST";
 
 /// Reads the table, if it is there.
 pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
-    const BROKER_ID: &str = "a node.id that no broker and no controller has, a whole number from 0";
+    const BROKER_ID: &str = "a node.id that no broker or controller uses, a whole number from 0";
 
     let security = section.read("security", read_security);
     let tls = section.read("tls", read_server_tls);
@@ -79,9 +79,9 @@ fn read_bind(section: &Section<'_>, has_host_name: bool) -> Option<SocketAddr> {
     let bind = text.text.parse().ok().filter(is_reachable);
     if bind.is_none() {
         let message = format!(
-            "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, \
-             such as {EXAMPLE}; or 0.0.0.0 with a port, if the key advertised or the variable \
-             {HOST} names this host",
+            "found {:?}, allowed: an IP address of this host that the brokers can reach, with a \
+             port, such as {EXAMPLE}; or 0.0.0.0 with a port, if the advertised setting or the \
+             variable {HOST} names this host",
             text.text
         );
         section.report("bind", text.at, &message);

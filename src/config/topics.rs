@@ -38,7 +38,7 @@ pub(crate) fn read_topics(section: &Section<'_>, outer_keys: OuterKeys<'_>) -> T
 
     let refuse_in_pair = |key, need: &str| {
         let message =
-            format!("a pair needs {need} at both clusters, allowed: either this key or a pair");
+            format!("a pair needs {need} on both clusters, allowed: either this setting or a pair");
         section.report_at_value(key, &message);
     };
     if is_paired && !prefix.is_empty() {
@@ -102,7 +102,7 @@ fn read_prefix(section: &Section<'_>) -> String {
     if !makes_valid_names || text.starts_with('_') || !text.ends_with(['.', '_', '-']) {
         let message = format!(
             "found {text:?}, allowed: the start of a topic name that ends with one of . _ - such \
-             as \"eu.\""
+             as \"east.\""
         );
         section.report("prefix", prefix.at, &message);
     }

@@ -29,11 +29,13 @@ pub fn variable_remedy(key: &str, value: &str) -> Option<String> {
         "username" => "write the name itself, or use properties_file, in which ${env:NAME} is \
                        replaced"
             .to_owned(),
-        "broker_id" => "remove the key, and set the variable TRUEMIRROR_BROKER_ID".to_owned(),
-        "member_id" => "remove the key, and set the variable TRUEMIRROR_BROKER_ID or rely on the \
-                        host name"
-            .to_owned(),
-        "level" => "remove the key, and set the variable RUST_LOG".to_owned(),
+        "broker_id" => "remove this setting, and set the variable TRUEMIRROR_BROKER_ID".to_owned(),
+        "member_id" => {
+            "remove this setting, and set the variable TRUEMIRROR_BROKER_ID or rely on the host \
+             name"
+                .to_owned()
+        }
+        "level" => "remove this setting, and set the variable RUST_LOG".to_owned(),
         _ => "write the value itself, or fill in the file before the start, such as with envsubst"
             .to_owned(),
     })

@@ -38,14 +38,14 @@ pub enum Unavailable {
     #[error("the state is still loading")]
     Loading,
     /// No process coordinates the state partition.
-    #[error("this process reaches no coordinator of this state")]
+    #[error("this process cannot reach the coordinator for this state")]
     NoCoordinator,
     /// The queue of the state partition is full.
-    #[error("too many requests wait for this state")]
+    #[error("too many requests are waiting for this state")]
     Busy,
     /// The writer and the coordinator are in different generations of the group, so the partition
     /// may have another owner.
-    #[error("the writer is in another generation of the group than the coordinator")]
+    #[error("the writer and the coordinator are in different group generations")]
     OtherGeneration,
 }
 
@@ -306,7 +306,7 @@ impl Handle {
         if copied_acls > 0 && !dry_run && outcome == Ok(Ok(())) {
             info!(
                 %mirror, acls = copied_acls,
-                "mirror deleted; its copied ACLs stay at the destination"
+                "mirror deleted; its synced ACLs remain on the destination"
             );
         }
         outcome

@@ -263,9 +263,9 @@ impl Coordinators {
             if lost_id.replace(id) != Some(id) {
                 error!(
                     topic = %self.parts.topic.name, topic_id = %id,
-                    "the state topic was deleted; truemirror creates it again and restores the \
-                     states from memory. Do not restart truemirror processes now. Copying goes on, \
-                     commands fail until the topic is restored"
+                    "the state topic was deleted; truemirror is recreating it and restoring the \
+                     states from memory. Do not restart truemirror processes now. Mirroring \
+                     continues, but commands fail until the topic is restored"
                 );
             }
         }

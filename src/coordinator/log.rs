@@ -59,7 +59,7 @@ pub(super) enum LogError {
         source: AppendFailure,
     },
     #[error(
-        "the destination refuses appends to state partition {partition}: {code}; {}", remedy(*.code)
+        "the destination rejects appends to state partition {partition}: {code}; {}", remedy(*.code)
     )]
     Refused {
         partition: TopicPartition,
@@ -82,10 +82,10 @@ pub(super) enum LogError {
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            "truemirror check shows the missing right"
+            "truemirror check shows the missing permission"
         }
         ErrorCode::INVALID_TIMESTAMP => "compare the clock of this host with the brokers' clocks",
-        _ => "look at the configs of the state topic and at the log of its leader",
+        _ => "check the configs of the state topic and the log of its leader",
     }
 }
 
@@ -268,9 +268,9 @@ impl StateLog {
     fn warn_about_clock(&self) {
         warn!(
             topic = %self.partition.topic,
-            "the destination refuses the time of this host (INVALID_TIMESTAMP), so truemirror \
-             writes its states with other timestamps. Mirroring and commands work. Correct the \
-             clock: times in the log and in metrics are wrong"
+            "the destination rejects this host's timestamps (INVALID_TIMESTAMP), so truemirror is \
+             writing its states with adjusted timestamps. Mirroring and commands still work. \
+             Correct the clock: times in the log and in metrics are wrong"
         );
     }
 }

@@ -381,7 +381,7 @@ impl Pairing {
 
     /// Says how to start these topics at one of the two mirrors, or what makes it refuse them.
     pub fn start_step(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
-        const THEN: &str = "and take the next command from truemirror status";
+        const THEN: &str = "and then follow truemirror status";
 
         let (names, link_without_source) = if *mirror == self.names.mirror {
             (self.names.clone(), Link::Unreadable)
@@ -396,7 +396,7 @@ impl Pairing {
         } = &names;
         if self.link() == link_without_source {
             return format!(
-                "let truemirror at {destination} read the state topic of {source}, {THEN}"
+                "allow truemirror at {destination} to read the state topic on {source}, {THEN}"
             );
         }
 
@@ -407,7 +407,7 @@ impl Pairing {
             record.is_some_and(|record| record.is_unfinished() || record.claim.is_some())
         };
         if topics.iter().any(is_in_turn) {
-            return format!("wait until the copy to {source} has ended, {THEN}");
+            return format!("wait until mirroring to {source} has stopped, {THEN}");
         }
 
         let filter = self.recorded_filter(mirror);

@@ -28,7 +28,7 @@ impl Handle {
             .iter()
             .find(|member| &*member.version == "0.1.0")?;
         Some(format!(
-            "process {} has version 0.1.0 and can append after a stop; upgrade it or end it",
+            "process {} runs version 0.1.0 and may append after a stop; upgrade or stop it",
             old.sidecar_id
         ))
     }

@@ -109,7 +109,7 @@ pub enum StateTopicError {
     #[error("cannot reach the destination cluster")]
     Connect(#[from] ConnectError),
     /// A broker did not answer.
-    #[error("a destination broker did not answer")]
+    #[error("a destination broker did not respond")]
     Request(#[from] RequestError),
     /// The broker refuses to create or to describe it.
     #[error("cannot prepare the state topic {name}")]
@@ -123,8 +123,8 @@ pub enum StateTopicError {
     /// It has another number of partitions than the configuration says.
     #[error(
         "the state topic {name} has {found} partitions, but state.partitions is {wanted}; the \
-         number never changes after the first start: set state.partitions = {found}, or choose \
-         another name with state.topic"
+         number cannot change after the first start: set state.partitions = {found}, or choose a \
+         different name with state.topic"
     )]
     Partitions {
         /// Its name.
@@ -137,7 +137,8 @@ pub enum StateTopicError {
     /// A topic of that name exists for something else.
     #[error(
         "topic {name} exists with {key}={found}, but the state topic needs {key}={wanted}; if no \
-         other program uses the topic, set that config, else choose another name with state.topic"
+         other application uses the topic, set that config; otherwise choose a different name with \
+         state.topic"
     )]
     Config {
         /// Its name.

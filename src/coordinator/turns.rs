@@ -18,9 +18,9 @@ pub enum TurnError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
     #[error(
-        "truemirror cannot read the state topic of the source to its end, so it does not know if \
-         the pair copies the topics; it needs a source that answers, and Read and Describe on \
-         this topic"
+        "truemirror cannot read the whole state topic on the source, so it cannot tell whether the \
+         reverse mirror is mirroring these topics; the source must be reachable, and must allow \
+         Read and Describe on this topic"
     )]
     Unread,
 }

@@ -23,11 +23,11 @@ const SMALLEST_BATCH_BYTES: usize = 16 * 1024;
 pub enum Unwritable {
     #[error("the brokers reserve the name for an internal topic")]
     Internal,
-    #[error("truemirror lacks the right Write")]
+    #[error("truemirror does not have the Write permission")]
     Denied,
     #[error("partition {0} has no leader")]
     NoLeader(i32),
-    #[error("partition {0} has fewer replicas in sync than min.insync.replicas")]
+    #[error("partition {0} has fewer in-sync replicas than min.insync.replicas")]
     FewReplicas(i32),
     #[error("max.message.bytes is too small for the states of a stop")]
     SmallBatches,
@@ -126,12 +126,14 @@ impl Unwritable {
     pub fn remedy(&self, cluster: &Cluster, name: &str) -> String {
         let tools = cluster.tools();
         match self {
-            Self::Internal => "choose another state.topic, and take the states along with \
-                               truemirror move-states: docs/runbook/state-topic.md#move-the-states"
-                .to_owned(),
+            Self::Internal => {
+                "choose a different state.topic, and migrate the states with truemirror \
+                 move-states: docs/runbook/state-topic.md#move-the-states"
+                    .to_owned()
+            }
             Self::Denied => tools.remedy(&["Write"], &["--topic", name]),
             Self::NoLeader(_) | Self::FewReplicas(_) => format!(
-                "bring the brokers of this partition back, or lower min.insync.replicas: {}",
+                "restart the brokers that host this partition, or lower min.insync.replicas: {}",
                 tools.describe_topic(name)
             ),
             Self::SmallBatches => format!(

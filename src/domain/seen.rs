@@ -12,7 +12,7 @@ pub enum Seen<T> {
 /// Why a fact is unknown. Each text includes all causes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unread {
-    #[error("the cluster was not asked")]
+    #[error("the cluster was not queried")]
     NotAsked,
     #[error("{0}")]
     Unreachable(String),

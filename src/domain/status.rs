@@ -189,12 +189,12 @@ impl JobName {
     /// The subject of the job, and the result of a round, for messages.
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Configs => ("topic configs", "kept equal"),
-            Self::Groups => ("offsets of groups", "synced"),
+            Self::Configs => ("topic configs", "in sync"),
+            Self::Groups => ("consumer offsets", "synced"),
             Self::Acls => ("ACLs", "copied"),
             Self::Quotas => ("client quotas", "copied"),
-            Self::ReadOnly => ("mirrored topics", "denied to other writers"),
-            Self::GroupConfigs => ("configs of groups", "copied"),
+            Self::ReadOnly => ("mirrored topics", "write-protected"),
+            Self::GroupConfigs => ("group configs", "copied"),
         }
     }
 }

@@ -70,7 +70,7 @@ impl Periodic for ResultJob {
             %mirror,
             topics = stops.len(),
             left_behind = loss.amount(),
-            "the switch or failover has ended the copying"
+            "mirroring has stopped for a switch or failover"
         );
         Pause::UntilChange(SPACING, None)
     }

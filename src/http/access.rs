@@ -51,7 +51,7 @@ impl BearerToken {
         match self.digest.current().await {
             Ok(digest) => digest.matches(presented),
             Err(fault) => {
-                warn!(%fault, "http token cannot be read, nobody is let in");
+                warn!(%fault, "cannot read the http token, so all requests are denied");
                 false
             }
         }
@@ -81,8 +81,8 @@ impl TokenDigest {
         // Otherwise every request would be refused, and nobody would know why.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(FileError::of(format!(
-                "{source} holds no bearer token: such a token is one line of printable ASCII \
-                 without spaces, make one with openssl rand -hex 32"
+                "{source} does not contain a bearer token, which is one line of printable ASCII \
+                 without spaces; create one with openssl rand -hex 32"
             )));
         }
 
@@ -124,9 +124,9 @@ mod tests {
         let path = dir.path().join("token");
         for (content, part) in [
             ("", "is empty"),
-            ("mar ker\n", "token holds no bearer token"),
-            ("marker\u{e9}\n", "token holds no bearer token"),
-            ("marker\nmarker\n", "token holds no bearer token"),
+            ("mar ker\n", "token does not contain a bearer token"),
+            ("marker\u{e9}\n", "token does not contain a bearer token"),
+            ("marker\nmarker\n", "token does not contain a bearer token"),
         ] {
             std::fs::write(&path, content).unwrap();
             let fault = BearerToken::new(&SecretSource::File(path.clone())).unwrap_err();

@@ -29,12 +29,12 @@ pub(super) const PATHS: &str = "\
 truemirror: paths of this endpoint
 
 /metrics        for Prometheus
-/livez          200 while the process lives
-/readyz         200 when it can work, else 503 with what is missing
+/livez          200 while the process is alive
+/readyz         200 when it is ready, otherwise 503 with the reason
 /api/v1/status  mirrors and partitions, as JSON
 /api/v1/peers   partitions of the other processes, as JSON
 /api/v1/history lag and throughput of the last six hours, as JSON
-/api/v1/readiness obstacles to a switch, and tasks, as JSON
+/api/v1/readiness switch blockers and required actions, as JSON
 /api/v1/applications topics and groups with their clusters, as JSON
 ";
 
@@ -90,7 +90,7 @@ impl Endpoint {
                 | "/api/v1/applications"
         );
         if is_known && !matches!(*method, Method::GET | Method::HEAD) {
-            let message = "only GET: nothing can be changed here\n";
+            let message = "only GET is supported: this endpoint is read-only\n";
             let response = text(StatusCode::METHOD_NOT_ALLOWED, message);
             return with_header(response, ALLOW, "GET, HEAD");
         }
@@ -195,10 +195,10 @@ impl Endpoint {
 }
 
 fn internal_error(reason: &str) -> Response<Full<Bytes>> {
-    warn!(error = %reason, "http answer could not be built");
+    warn!(error = %reason, "cannot build the http response");
     text(
         StatusCode::INTERNAL_SERVER_ERROR,
-        "the answer could not be built; the log says why\n",
+        "cannot build the response; see the log for the cause\n",
     )
 }
 

@@ -126,7 +126,7 @@ impl History {
                 history.add(&status(), Instant::now());
             });
             if let Err(error) = added.await {
-                warn!(%error, "the charts of the page miss a sample");
+                warn!(%error, "the status page charts have missed a sample");
             }
         }
     }

@@ -23,7 +23,9 @@ pub struct Access {
 
 pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
     if cluster.tools().has_iam() {
-        return Err(Unread::Blocked("IAM policies grant its rights".to_owned()));
+        return Err(Unread::Blocked(
+            "its permissions come from IAM policies".to_owned(),
+        ));
     }
 
     let connection = cluster.any(Lane::Control).await;

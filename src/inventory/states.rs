@@ -41,7 +41,7 @@ pub(crate) async fn read_states(
         Seen::Is(model)
     } else {
         Seen::Unknown(Unread::Incomplete(format!(
-            "{name} was not read to its end"
+            "{name} was not read completely"
         )))
     }
 }

@@ -45,24 +45,23 @@ impl StateWrite {
 const OF_PARTITIONS: &[PartitionMetric] = &[
     PartitionMetric {
         name: "truemirror_partition_state",
-        help: "State of the partition as a number of KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 \
-               FAILED.",
+        help: "Partition state, numbered as in KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 FAILED.",
         value_of: |numbers| Some(&numbers.state),
     },
     PartitionMetric {
         name: "truemirror_lag_records",
-        help: "Offsets that the copy is behind: from the destination's high watermark to the \
-               source's last stable offset.",
+        help: "Lag in offsets, from the destination's high watermark to the source's last stable \
+               offset.",
         value_of: |numbers| Some(&numbers.lag_records),
     },
     PartitionMetric {
         name: "truemirror_undecided_records",
-        help: "Offsets that open transactions of the source hold back.",
+        help: "Offsets held back by open transactions on the source.",
         value_of: |numbers| Some(&numbers.undecided_records),
     },
     PartitionMetric {
         name: "truemirror_lag_seconds",
-        help: "Seconds the copy is behind; 0 while source and copy are equal.",
+        help: "Lag in seconds; 0 while the destination is caught up.",
         value_of: |numbers| Some(&numbers.lag_seconds),
     },
     PartitionMetric {
@@ -82,7 +81,7 @@ const OF_PARTITIONS: &[PartitionMetric] = &[
     },
     PartitionMetric {
         name: "truemirror_corrupt_batches_total",
-        help: "Damaged batches from the source. truemirror did not append them.",
+        help: "Corrupt batches from the source. truemirror did not append them.",
         value_of: |numbers| Some(&numbers.corrupt_batches),
     },
     PartitionMetric {
@@ -92,7 +91,7 @@ const OF_PARTITIONS: &[PartitionMetric] = &[
     },
     PartitionMetric {
         name: "truemirror_gap_offsets_total",
-        help: "Offsets that the source removed before the copy.",
+        help: "Offsets that the source deleted before they were mirrored.",
         value_of: |numbers| Some(&numbers.gap_offsets),
     },
     PartitionMetric {
@@ -103,7 +102,8 @@ const OF_PARTITIONS: &[PartitionMetric] = &[
     },
     PartitionMetric {
         name: "truemirror_verified_timestamp_seconds",
-        help: "Time of the last comparison with an equal result, in seconds since 1970.",
+        help: "Time of the last comparison that found no difference, in seconds since the Unix \
+               epoch.",
         value_of: |numbers| Some(&numbers.if_verified()?.verified_timestamp_seconds),
     },
 ];
@@ -123,14 +123,14 @@ table::table! {
 
     pub source_last_contact_seconds: GaugeVec {
         name: "truemirror_source_last_contact_seconds",
-        help: "Seconds since the source cluster last answered.",
+        help: "Seconds since the source cluster last responded.",
         labels: &["mirror"],
     }
 
     pub stop_estimate_seconds: GaugeVec {
         name: "truemirror_stop_estimate_seconds",
-        help: "Estimated seconds from a stop of all topics until the copies are writable, if the \
-               source is silent.",
+        help: "Estimated seconds for a failover to make all topics writable if the source is \
+               unreachable.",
         labels: &["mirror"],
     }
 
@@ -143,13 +143,13 @@ table::table! {
 
     pub destination_last_contact_seconds: Gauge {
         name: "truemirror_destination_last_contact_seconds",
-        help: "Seconds since the destination cluster last answered.",
+        help: "Seconds since the destination cluster last responded.",
         labels: &[],
     }
 
     pub fetch_requests: IntCounterVec {
         name: "truemirror_fetch_requests_total",
-        help: "Fetch requests that the source answered.",
+        help: "Fetch responses received from the source.",
         labels: &["mirror"],
     }
 
@@ -168,20 +168,20 @@ table::table! {
 
     pub uncertain: IntGaugeVec {
         name: "truemirror_uncertain",
-        help: "1 if the copy of a compacted topic may have missed deletions, because it lagged \
-               for longer than delete.retention.ms.",
+        help: "1 if a mirrored compacted topic may have missed tombstones, because it lagged for \
+               longer than delete.retention.ms.",
         labels: &PARTITION_LABELS,
     }
 
     pub append_requests: IntCounter {
         name: "truemirror_append_requests_total",
-        help: "Produce requests that the destination answered.",
+        help: "Produce responses received from the destination.",
         labels: &[],
     }
 
     pub append_errors: IntCounterVec {
         name: "truemirror_append_errors_total",
-        help: "Refused or lost appends, by Kafka error name, timeout or connection.",
+        help: "Rejected or lost appends, by Kafka error name, timeout or connection.",
         labels: &["mirror", "code"],
     }
 
@@ -205,15 +205,14 @@ table::table! {
 
     pub turns: IntCounterVec {
         name: "truemirror_takeover_turns_total",
-        help: "Takeovers in which truemirror led partitions as a broker to leave out offsets, by \
+        help: "Takeovers in which truemirror led partitions as a broker to skip offsets, by \
                outcome: done or failed.",
         labels: &["mirror", "outcome"],
     }
 
     pub offsets_skipped: IntCounterVec {
         name: "truemirror_offsets_skipped_total",
-        help: "Offsets without records that truemirror left out of the copy as the leader, so \
-               that they need no filler.",
+        help: "Offsets without records that a takeover skipped, so that they need no filler.",
         labels: &["mirror"],
     }
 
@@ -238,29 +237,29 @@ table::table! {
 
     pub group_repeats: IntGaugeVec {
         name: "truemirror_group_repeated_records",
-        help: "Records that consumer groups would have read again after a failover just before \
-               the last sync of their offsets.",
+        help: "Records that consumer groups would have reprocessed after a failover just before \
+               the last offset sync.",
         labels: &["mirror"],
     }
 
     pub group_commit_age_seconds: GaugeVec {
         name: "truemirror_group_commit_age_seconds",
-        help: "Age of the oldest commit of a consumer group at the destination that the source \
-               can have replaced: the work that a failover repeats.",
+        help: "Age of the stalest consumer offset on the destination: the amount of work that a \
+               failover would repeat.",
         labels: &["mirror"],
     }
 
     pub group_offsets_committed: IntCounterVec {
         name: "truemirror_group_offsets_committed_total",
-        help: "Offsets of consumer groups committed at the destination.",
+        help: "Consumer offsets committed on the destination.",
         labels: &["mirror"],
     }
 
     pub group_offsets_skipped: IntCounterVec {
         name: "truemirror_group_offsets_skipped_total",
-        help: "Groups and offsets that a round left alone: groups with members at the destination \
-               (active), groups with an open transactional commit at the source (unstable), \
-               offsets that are higher at the destination (ahead).",
+        help: "Groups and offsets skipped by offset sync: groups with members on the destination \
+               (active), groups with a pending transactional offset commit on the source \
+               (unstable), offsets that are higher on the destination (ahead).",
         labels: &["mirror", "reason"],
     }
 
@@ -278,14 +277,14 @@ table::table! {
 
     pub config_keys_refused: IntGaugeVec {
         name: "truemirror_config_keys_refused",
-        help: "Topic configs that the destination refuses; the log and truemirror describe name \
-               them. Only the process that coordinates the mirror reports it.",
+        help: "Topic configs that the destination rejects; see the log or truemirror describe. \
+               Only the process that coordinates the mirror reports it.",
         labels: &["mirror"],
     }
 
     pub quotas_copied: IntCounterVec {
         name: "truemirror_quotas_copied_total",
-        help: "Client quotas set at the destination.",
+        help: "Client quotas set on the destination.",
         labels: &["mirror"],
     }
 
@@ -311,7 +310,7 @@ table::table! {
 
     pub group_members: IntGauge {
         name: "truemirror_group_members",
-        help: "truemirror processes in the consumer group, with this process; 0 before it has \
+        help: "truemirror processes in the consumer group, including this one; 0 before it has \
                joined.",
         labels: &[],
     }
@@ -331,13 +330,13 @@ table::table! {
 
     pub config_differs: IntGauge {
         name: "truemirror_config_differs",
-        help: "Members of the group with other [[mirror]] tables than this process.",
+        help: "Group members whose [[mirror]] sections differ from those of this process.",
         labels: &[],
     }
 
     pub config_last_reload_successful: IntGauge {
         name: "truemirror_config_last_reload_successful",
-        help: "1 if the last reload of the configuration succeeded, else 0.",
+        help: "1 if the last configuration reload succeeded, otherwise 0.",
         labels: &[],
     }
 
@@ -356,8 +355,8 @@ table::table! {
 
     pub unowned_partitions: IntGauge {
         name: "truemirror_unowned_partitions",
-        help: "Partitions without an owner, also while they move between processes. Only the \
-               leader of the group reports it, the others report 0.",
+        help: "Unassigned partitions, including those moving between processes. Only the group \
+               leader reports it; the others report 0.",
         labels: &[],
     }
 
@@ -377,14 +376,14 @@ table::table! {
     #[doc(hidden)]
     pub state_topic_unwritable: IntGauge {
         name: "truemirror_state_topic_unwritable",
-        help: "1 if the state topic takes no writes, so that a stop or a switch would fail.",
+        help: "1 if the state topic is not writable, so that a stop or a switch would fail.",
         labels: &[],
     }
 
     #[doc(hidden)]
     pub findings: IntGaugeVec {
         name: "truemirror_readiness_findings",
-        help: "Obstacles to a switch and tasks of operators, as truemirror status shows them.",
+        help: "Switch blockers and required actions, as shown by truemirror status.",
         labels: &["mirror", "source", "destination", "severity", "code"],
     }
 
@@ -405,7 +404,8 @@ table::table! {
     #[doc(hidden)]
     pub loss_max_seconds: GaugeVec {
         name: "truemirror_loss_max_seconds",
-        help: "Upper bound of the time whose records a failover would lose; +Inf if it is unknown.",
+        help: "Upper bound of the time window whose records a failover would lose; +Inf if it is \
+               unknown.",
         labels: &["mirror", "source", "destination"],
     }
 
@@ -454,7 +454,7 @@ table::table! {
 
     pub listener_requests: IntCounterVec {
         name: "truemirror_listener_requests_total",
-        help: "Answered requests to the listener, by Kafka error name; NONE is success.",
+        help: "Requests handled by the listener, by Kafka error name; NONE is success.",
         labels: &["api", "error"],
     }
 

@@ -251,8 +251,8 @@ impl Mirror {
             warn!(
                 mirror = %self.cx.name,
                 unanswered,
-                "mirror ended with unanswered appends; the next start continues at the end of the \
-                 copy"
+                "mirror ended with unacknowledged appends; the next start resumes at the \
+                 destination's end offset"
             );
         }
     }

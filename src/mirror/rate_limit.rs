@@ -102,7 +102,7 @@ impl RateLimit {
         };
         (self.waited_at?.elapsed() < EXPLAINS_FOR).then(|| {
             format!(
-                "lags because mirror.{table}.max_bytes_per_second allows this process {limit} a \
+                "throttled: mirror.{table}.max_bytes_per_second allows this process {limit} per \
                  second"
             )
         })

@@ -105,8 +105,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                     partition = name.partition,
                     offset = cursor,
                     start = end_offset,
-                    "the copy lacks the offsets in front of the source's log; truemirror fills \
-                     them or leaves them out"
+                    "the source's log starts after the end of the destination's log; truemirror is \
+                     filling or skipping the offsets in between"
                 );
             }
             if is_gap && !is_new {
@@ -233,8 +233,8 @@ impl Retention {
                         mirror = %cx.name,
                         %topic,
                         %code,
-                        "the destination refuses DeleteRecords, so the copy starts at a lower \
-                         offset than the source; {remedy}; truemirror retries by itself"
+                        "the destination rejects DeleteRecords, so its log starts at a lower \
+                         offset than the source's; {remedy}; truemirror retries automatically"
                     );
                 }
                 Event::Trim(Trim::Refused {

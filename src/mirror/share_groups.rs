@@ -64,7 +64,7 @@ impl SharedTopics {
                     %mirror,
                     %topic,
                     side = %search.side,
-                    "a share group reads the topic, so truemirror joins none of its batches"
+                    "a share group consumes the topic, so truemirror does not merge its batches"
                 );
             }
         }

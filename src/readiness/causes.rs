@@ -182,7 +182,7 @@ impl TopicFacts<'_> {
 
     fn failure(&self, key: &MirrorPartition, value: &PartitionValue) -> Problem {
         let text = value.error_message.as_deref();
-        let reason = reason_text::decode(text.unwrap_or("no reason is known"));
+        let reason = reason_text::decode(text.unwrap_or("the reason is unknown"));
 
         // At the end of a repair, a partition has no different offset, and a reason without a code.
         let is_repaired = reason.label.is_none()
@@ -216,10 +216,10 @@ impl TopicFacts<'_> {
             (!is_copied).then(|| Problem {
                 detail: match state {
                     PartitionState::Unknown | PartitionState::Stopped => {
-                        format!("{}-{index} has not begun", self.name)
+                        format!("{}-{index} has not started", self.name)
                     }
                     PartitionState::LogTruncation => {
-                        format!("{}-{index} is being compared or filled", self.name)
+                        format!("{}-{index} is still being prepared", self.name)
                     }
                     PartitionState::Mirroring if is_missing => {
                         format!("{}-{index} does not exist there", self.name)

@@ -37,14 +37,15 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "the commits of groups at {} have not waited for the copy of {}\n\
-             after a failover, an application that writes there can skip work",
+            "consumer offsets on {} are ahead of the mirrored records of {}\n\
+             after a failover, an application that writes there may skip work",
             self.destination.name(),
             in_words(&topics)
         );
         let remedy = format!(
-            "let the copy catch up: commits wait for at most max_wait in [mirror.groups]\n\
-             see why it is behind: {}",
+            "let mirroring catch up. Offset sync waits for the records only up to max_wait in \
+             [mirror.groups]\n\
+             to see why it is lagging, run: {}",
             self.describe_command()
         );
         Some(Finding::new(Severity::Note, Code::CommitsAhead, text, remedy).about(topics))
@@ -56,14 +57,15 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "groups at {} can have committed input whose results are missing from {}\n\
-             an application that writes there can skip work",
+            "consumer groups on {} may have committed input whose output is missing from {}\n\
+             an application that writes there may skip work",
             self.destination.name(),
             in_words(&topics)
         );
         let remedy = format!(
-            "before it starts, move its group in front of that input with \
-             kafka-consumer-groups.sh --reset-offsets\n{}",
+            "before you start the application, rewind its group with kafka-consumer-groups.sh \
+             --reset-offsets\n\
+             {}",
             self.dismissal(&topics)
         );
         Some(Finding::new(Severity::Task, Code::CommitsAhead, text, remedy).about(topics))

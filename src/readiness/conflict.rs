@@ -43,14 +43,14 @@ impl MirrorView<'_> {
         let words = in_words(&topics);
         let cause = match planned().find_map(|topic| topic.lost_records_at) {
             Some(side) => format!(
-                "the state topic on {} has lost its records of {words}, so the active cluster is \
+                "the state topic on {} has lost the state of {words}, so the active cluster is \
                  unknown",
                 self.cluster(side).name()
             ),
-            None => format!("both clusters have taken over {words} without knowing of each other"),
+            None => format!("split brain: both clusters became active for {words}"),
         };
         let text = format!(
-            "{cause}\nboth stay writable, and nothing is copied\n{}",
+            "{cause}\nboth remain writable, and nothing is being mirrored\n{}",
             sites.join("\n")
         );
         let mut clusters = [self.source, self.destination].into_iter();
@@ -58,7 +58,8 @@ impl MirrorView<'_> {
             // A start is refused until both clusters answer.
             Some(silent) => format!(
                 "move all clients to one cluster\n\
-                 when {} answers again, get the command that keeps this cluster: truemirror status",
+                 when {} is reachable again, get the command that resolves the conflict from: \
+                 truemirror status",
                 silent.name()
             ),
             None => pairing
@@ -72,11 +73,15 @@ impl MirrorView<'_> {
     fn describe_site(&self, site: &ClusterInventory, command: String, ends: &TopicEnds) -> String {
         let name = site.name();
         match self.count_unshared_offsets(site, ends) {
-            Some(0) => format!("{name}: {command}; no record is only there"),
-            Some(1) => format!("{name}: {command}; at most 1 record is only there"),
-            Some(count) => format!("{name}: {command}; at most {count} records are only there"),
+            Some(0) => format!("{name}: {command}; no records exist only on this cluster"),
+            Some(1) => format!("{name}: {command}; at most 1 record exists only on this cluster"),
+            Some(count) => {
+                format!("{name}: {command}; at most {count} records exist only on this cluster")
+            }
             None => {
-                format!("{name}: {command}; its records are unknown, because it does not answer")
+                format!(
+                    "{name}: {command}; its records cannot be counted because it is unreachable"
+                )
             }
         }
     }
@@ -107,7 +112,7 @@ impl MirrorView<'_> {
 /// The latest of one site's commands, in words.
 fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
     let Some(last) = commands.max_by_key(|command| command.time_ms) else {
-        return "no command is recorded".to_owned();
+        return "no switch or failover recorded".to_owned();
     };
 
     let time = utc_time(last.time_ms);
@@ -116,6 +121,6 @@ fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
         PromotionCause::Failover | PromotionCause::NeedlessFailover => {
             format!("failover at {time}")
         }
-        PromotionCause::Release => format!("released by hand, found at {time}"),
+        PromotionCause::Release => format!("made writable manually, detected at {time}"),
     }
 }

@@ -23,7 +23,7 @@ use crate::words::in_words;
 
 const GROUPS_IN_SENTENCE: usize = 20;
 
-const EXCLUDE: &str = "if the group never moves, add it to exclude in [mirror.groups]";
+const EXCLUDE: &str = "if the group will never move, add it to exclude in [mirror.groups]";
 
 /// The reported differences of one kind.
 struct Alike<'c> {
@@ -93,7 +93,7 @@ impl MirrorView<'_> {
         let destination = self.destination.name();
         if self.is_local && !self.inspector.mirror.groups.sync {
             let text = format!(
-                "consumer offsets are not copied to {destination}, because mirror.groups.sync is \
+                "consumer offsets are not synced to {destination} because mirror.groups.sync is \
                  false"
             );
             let remedy =
@@ -102,14 +102,14 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "consumer offsets are not compared: {}",
+            "consumer offsets could not be compared: {}",
             groups.as_ref().err()?
         );
         Some(Finding::new(
             Note,
             Code::NotChecked,
             text,
-            "repeat the command",
+            "run the command again",
         ))
     }
 
@@ -159,13 +159,13 @@ impl MirrorView<'_> {
                 format!("partitions of {topics} are unavailable")
             }
             Kind::Unreplicated => format!(
-                "{source} has not replicated acknowledged records of {topics}, so they cannot be \
-                 copied"
+                "acknowledged records of {topics} are not fully replicated on {source}, so they \
+                 cannot be mirrored yet"
             ),
             Kind::LogStartsLate => {
-                format!("{destination} is missing the first records of {topics}")
+                format!("{destination} is missing the oldest records of {topics}")
             }
-            Kind::LogBehind => format!("the copy of {topics} on {destination} is not keeping up"),
+            Kind::LogBehind => format!("mirroring of {topics} to {destination} is not keeping up"),
             Kind::LogAhead => {
                 format!("{destination} has records in {topics} that {source} does not have")
             }
@@ -173,8 +173,8 @@ impl MirrorView<'_> {
                 format!("replicas of {topics} are out of sync on {destination}")
             }
             Kind::GroupOnStandby => format!(
-                "{groups} {has} members on {destination}, so the consumer offsets for {topics} \
-                 are not copied"
+                "{groups} {has} active members on {destination}, so consumer offsets for {topics} \
+                 are not being synced"
             ),
             Kind::OffsetMissing => format!(
                 "{groups} {has} no offsets for {topics} on {destination}, and may skip records \
@@ -185,11 +185,15 @@ impl MirrorView<'_> {
                  records there"
             ),
             Kind::OffsetBehind => format!(
-                "{groups} {has} old offsets for {topics} on {destination}, and would repeat \
+                "{groups} {has} stale offsets for {topics} on {destination}, and would reprocess \
                  records there"
             ),
-            Kind::Config => format!("configs of {topics} differ on {destination} in every round"),
-            Kind::Acl => format!("ACLs of {source} are missing on {destination} in every round"),
+            Kind::Config => {
+                format!("configs of {topics} still differ on {destination} after every sync")
+            }
+            Kind::Acl => {
+                format!("ACLs from {source} are still missing on {destination} after every sync")
+            }
             Kind::JobFailed => return example.detail.to_owned(),
         };
 
@@ -221,38 +225,43 @@ impl MirrorView<'_> {
 
         match kind {
             Kind::NoLeader | Kind::LeaderSilent => {
-                "start the brokers that have these partitions, or make them reachable".to_owned()
+                "start the brokers that host these partitions, or restore the connection to them"
+                    .to_owned()
             }
-            Kind::Unreplicated => format!("start the brokers of {source} that are down"),
+            Kind::Unreplicated => format!("restart the offline brokers of {source}"),
             Kind::ReplicasOutOfSync => {
-                format!("start the brokers of {destination} that are down, and let them catch up")
+                format!("restart the offline brokers of {destination} and let them catch up")
             }
             Kind::LogStartsLate | Kind::LogAhead => {
-                "compare both logs: truemirror verify".to_owned()
+                "compare the two clusters: truemirror verify".to_owned()
             }
             Kind::LogBehind => format!(
-                "read the reason of each partition: {}",
+                "see the reason for each partition: {}",
                 self.describe_command()
             ),
             Kind::GroupOnStandby => format!(
-                "stop its consumers on {destination}, or give them another group.id\n{EXCLUDE}"
+                "stop its consumers on {destination}, or give them a different group.id\n{EXCLUDE}"
             ),
             Kind::OffsetAhead if self.pairing.is_some() => format!(
-                "if the group has not read these records, {set_offsets}\nif it has read them, and \
-                 is to follow its topics to {source}, repeat their switch to copy its offsets"
+                "if the group has not consumed these records, {set_offsets}\n\
+                 if it has, and should follow its topics to {source}, run their switch again to \
+                 sync its offsets"
             ),
             Kind::OffsetAhead => format!(
-                "if the group has not read these records, {set_offsets}\nif it has moved already, \
-                 add it to exclude in [mirror.groups]"
+                "if the group has not consumed these records, {set_offsets}\n\
+                 if it has already moved, add it to exclude in [mirror.groups]"
             ),
             Kind::OffsetMissing | Kind::OffsetBehind => format!(
-                "read the log of truemirror at {destination}, and test its permissions: \
-                 truemirror check\n{EXCLUDE}"
+                "look at the truemirror log at {destination}, and test its permissions: truemirror \
+                 check\n\
+                 {EXCLUDE}"
             ),
             Kind::Config | Kind::Acl => {
-                format!("stop the program that undoes truemirror's changes on {destination}")
+                format!("stop the tool that is reverting truemirror's changes on {destination}")
             }
-            Kind::JobFailed => "follow the reason; truemirror retries".to_owned(),
+            Kind::JobFailed => {
+                "fix the reported cause; truemirror retries automatically".to_owned()
+            }
         }
     }
 }

@@ -69,8 +69,8 @@ impl MirrorView<'_> {
                 )
             }
             None => format!(
-                "{destination} has no further running broker; start more brokers, and this note \
-                 then has the command that adds the replicas"
+                "{destination} has no spare broker. Add brokers, and this note will then show the \
+                 command that adds the replicas"
             ),
         };
         Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(lower.into_keys()))

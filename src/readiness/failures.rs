@@ -13,7 +13,7 @@ use crate::words::in_words;
 impl MirrorView<'_> {
     pub(crate) fn repair_finding(&self, topics: &[Arc<str>]) -> Finding {
         let text = format!(
-            "{} differs from {} in {}, and is being repaired",
+            "{} has diverged from {} in {}, and is being repaired",
             self.destination.name(),
             self.source.name(),
             in_words(topics)
@@ -22,7 +22,7 @@ impl MirrorView<'_> {
             self.run_step()
         } else {
             let describe = self.describe_command();
-            format!("nothing: the repair runs by itself. To watch it: {describe}")
+            format!("wait for the automatic repair. To follow it, run: {describe}")
         };
         Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
     }
@@ -41,45 +41,45 @@ impl MirrorView<'_> {
         let step = if difference == Some(&Label::Known(Code::ForeignWriter)) {
             format!("move the producers from {destination} to {source}")
         } else {
-            "remove the cause".to_owned()
+            "fix the cause".to_owned()
         };
         let recover = format!("{step}, then retry: {}", self.command("recover", topics));
 
         let (facts, remedy) = match (reason.code(), reason.obstacle.as_deref()) {
             (_, Some(RepairObstacle::Waits(obstacle))) => (
-                format!(
-                    "{}\nthe repair waits at an obstacle: {obstacle}",
-                    reason.facts
-                ),
-                "remove this obstacle if it lasts; the repair then goes on by itself".to_owned(),
+                format!("{}\nthe repair is blocked: {obstacle}", reason.facts),
+                "if this persists, fix the cause; the repair then continues automatically"
+                    .to_owned(),
             ),
             (Some(Code::RepairGivenUp), _) if self.pairing.is_some() => (
                 reason.message(),
                 format!(
-                    "{step}, then look at the records and permit the repair: {}\n\
-                     or, if the applications use {destination}, make it active: {}",
+                    "{step}, then review the records and approve the repair: {}\n\
+                     or, if the applications are meant to use {destination}, make it active: {}",
                     self.command("recover", topics),
                     self.command("failover", topics)
                 ),
             ),
             (Some(code), _) if code.rules().ends_by_repair => (
                 reason.facts.clone(),
-                format!("{step}; the repair of {destination} runs by itself"),
+                format!("{step}; {destination} is repaired automatically"),
             ),
             // Of the stored reasons, only a difference has its remedy as a part.
             _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => (
                 reason.facts.clone(),
                 format!(
-                    "delete no topic at {destination} by hand: it can have records that {source} \
-                     lacks\nset on_divergence = \"recreate\" or \"truncate\", which save them \
-                     first unless rescue = false\nor {recover}"
+                    "do not delete the topic on {destination} manually: it may have records that \
+                     are missing on {source}\n\
+                     set on_divergence = \"recreate\" or \"truncate\"; both save these records \
+                     first unless rescue = false\n\
+                     or {recover}"
                 ),
             ),
             _ => (reason.message(), recover),
         };
 
         let text = format!(
-            "the copy of {} from {source} to {destination} stands still\n\
+            "mirroring of {} from {source} to {destination} has failed\n\
              {partition} is FAILED: {facts}",
             in_words(topics)
         );

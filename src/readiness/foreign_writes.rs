@@ -68,9 +68,10 @@ impl MirrorView<'_> {
 
         let source = self.source.name();
         let destination = self.destination.name();
-        let text = format!("a client has written offset {offset} of {partition} at {destination}");
-        let remedy =
-            format!("move this producer to {source}; on_divergence decides about its records");
+        let text = format!("a producer wrote to {partition} on {destination} at offset {offset}");
+        let remedy = format!(
+            "move this producer to {source}; on_divergence determines what happens to its records"
+        );
         let finding = Finding::new(Severity::Obstacle, Code::ForeignWriter, text, remedy);
         Some(finding.about([partition.topic]))
     }

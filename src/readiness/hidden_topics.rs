@@ -134,13 +134,14 @@ impl MirrorView<'_> {
         let grant = tools.grant_each(&original_operations(), "--topic", first_topics);
 
         let text = format!(
-            "truemirror may not see {} at {}, so it copies no record of it",
+            "truemirror is not authorized to access {} on {}, so these records are not being \
+             mirrored",
             in_words(topics),
             self.source.name()
         );
         let remedy = format!(
-            "if no application needs it, take it out of mirror.topics; else remove any ACL that \
-             denies the rights, and grant them: {grant}"
+            "if no application needs them, remove the topic from mirror.topics. Otherwise remove \
+             any deny ACL, and grant the permissions: {grant}"
         );
         Some(Finding {
             grantee: tools.grantee(),
@@ -155,11 +156,11 @@ impl MirrorView<'_> {
 
         let source = self.source.name();
         let text = format!(
-            "{source} does not say whether it has {}, so {} may lack its records",
+            "{source} did not report whether it has {}, so {} may be missing records",
             in_words(topics),
             self.destination.name()
         );
-        let remedy = format!("repeat the command when {source} answers");
+        let remedy = format!("try again when {source} is reachable");
         Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
     }
 
@@ -175,11 +176,11 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "mirror.topics.include names {}, which {} does not have",
+            "mirror.topics.include lists {}, which {} does not have",
             in_words(&topics),
             self.source.name()
         );
-        let remedy = "nothing if the topic is created later; else correct the name";
+        let remedy = "correct the name, unless the topic will be created later";
         Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
     }
 
@@ -204,32 +205,32 @@ impl MirrorView<'_> {
     }
 
     fn pattern_finding(&self, doubt: Doubt, patterns: &[&str]) -> Finding {
-        const BY_HAND: &str = "compare the topics of both clusters yourself";
+        const BY_HAND: &str = "compare the topic lists of both clusters manually";
 
         let source = self.source.name();
         let tools = self.source.cluster.tools();
         let (cause, remedy, grantee) = match doubt {
             Doubt::NamesHidden => (
-                "truemirror may not describe all such names",
+                "truemirror is not authorized to describe all matching topics",
                 format!(
-                    "{BY_HAND}, or exclude the hidden names, or remove any ACL that denies the \
-                     rights and grant them: {}",
+                    "{BY_HAND}, or exclude the hidden topics, or remove any deny ACL and grant the \
+                     permissions: {}",
                     self.pattern_grants(patterns)
                 ),
                 tools.grantee(),
             ),
             Doubt::Unanswered => (
-                "it does not answer for all such names",
-                "repeat the command".to_owned(),
+                "the cluster did not respond for all matching names",
+                "run the command again".to_owned(),
                 None,
             ),
             Doubt::AclsUnknown if tools.has_iam() => (
-                "an IAM policy can deny single names",
+                "an IAM policy may deny access to individual topics",
                 BY_HAND.to_owned(),
                 None,
             ),
             Doubt::AclsUnknown => (
-                "it does not show its ACLs",
+                "its ACLs cannot be listed",
                 format!(
                     "{BY_HAND}, or {}",
                     tools.grant(&["Describe"], &["--cluster"])
@@ -240,7 +241,7 @@ impl MirrorView<'_> {
 
         let quoted: Vec<_> = patterns.iter().map(|text| format!("{text:?}")).collect();
         let text = format!(
-            "it is not checked whether {source} hides topics that match {}: {cause}",
+            "{source} may have topics that match {} but are hidden from truemirror: {cause}",
             abridged(&quoted, PATTERNS_IN_SENTENCE)
         );
         Finding {

@@ -52,7 +52,7 @@ impl MirrorView<'_> {
             .removals
             .into_iter()
             .map(|rule| format!("kept: {rule}"))
-            .chain(denials.map(|rule| format!("not copied: {rule}")))
+            .chain(denials.map(|rule| format!("not synced: {rule}")))
             .map(|line| line.escape_debug().to_string())
             .collect();
         let first_lines = lines.chunks(ACLS_IN_TEXT).next()?;
@@ -62,13 +62,15 @@ impl MirrorView<'_> {
             destination,
         } = self.names();
         let text = format!(
-            "{} of the ACL changes on {source} did not reach {destination}, where they could lock \
-             out an application\n{}",
+            "truemirror did not apply {} of the ACL changes from {source} on {destination}, to \
+             avoid locking out an application\n\
+             {}",
             lines.len(),
             first_lines.join("\n")
         );
         let remedy = format!(
-            "nothing if the application runs on {destination}; otherwise make the same change there"
+            "make the same change on {destination} only if the application no longer needs access \
+             there"
         );
         Some(Finding::new(Severity::Note, Code::AclsKept, text, remedy))
     }

@@ -86,7 +86,7 @@ impl MirrorView<'_> {
         let settings = &self.inspector.mirror.topics;
         if !settings.filter.prefix.is_empty() || settings.start != Start::Earliest {
             return format!(
-                "have the application send these records to {destination} again\n{}",
+                "have the application resend these records to {destination}\n{}",
                 self.dismissal(topics)
             );
         }
@@ -95,15 +95,20 @@ impl MirrorView<'_> {
         let names = in_command(topics);
         let dismiss = self.command("recover", topics);
         format!(
-            "to bring the records to {destination}, run a reverse mirror for a moment:\n\
-             1. write its file, and include only these topics: truemirror reverse --mirror {mirror} > back.toml\n\
-             2. grant the permissions that this prints: truemirror check --config back.toml --grants --for replay\n\
+            "to get the records to {destination}, run a temporary reverse mirror:\n\
+             1. generate its configuration, then edit it to include only these topics: truemirror \
+             reverse --mirror {mirror} > back.toml\n\
+             2. grant the permissions printed by: truemirror check --config back.toml --grants \
+             --for replay\n\
              3. start it in another terminal: truemirror run --config back.toml\n\
-             4. save the records and recreate the topics on {source}: truemirror recover --config back.toml --mirror {back} --topics {names}\n\
-             5. when status names a rescue topic, send it: truemirror replay --config back.toml --topics {names}\n\
-             6. end the reverse mirror: truemirror finish --config back.toml\n\
-             7. forget it, then stop its process: truemirror delete --config back.toml --mirror {back}\n\
-             if nobody needs the records, dismiss this task: {dismiss}",
+             4. save the records and recreate the topics on {source}: truemirror recover --config \
+             back.toml --mirror {back} --topics {names}\n\
+             5. when status shows a rescue topic, replay it: truemirror replay --config back.toml \
+             --topics {names}\n\
+             6. finish the reverse mirror: truemirror finish --config back.toml\n\
+             7. delete the mirror, then stop its process: truemirror delete --config back.toml \
+             --mirror {back}\n\
+             if the records are not needed, dismiss this message: {dismiss}",
             back = way_back(mirror)
         )
     }
@@ -137,7 +142,7 @@ impl MirrorView<'_> {
         for finding in &mut findings {
             finding.remedy.insert_str(
                 0,
-                "add --config with the file of the reverse mirror to these commands\n",
+                "run these commands with --config and the reverse mirror's configuration file\n",
             );
         }
         findings

@@ -33,9 +33,10 @@ impl MirrorView<'_> {
         let Some(responses) = self.read_copied_groups(cluster).await else {
             let name = cluster.name();
             let text = format!(
-                "{name} does not say which groups stand in front of the start of the copies"
+                "{name} did not report which groups still need records from before mirroring \
+                 started"
             );
-            let remedy = "repeat the command";
+            let remedy = "run the command again";
             return Some(Finding::new(Severity::Note, Code::LateStart, text, remedy));
         };
 
@@ -66,12 +67,13 @@ impl MirrorView<'_> {
         let groups = abridged(&Vec::from_iter(groups), 20);
         let topics = Vec::from_iter(topics);
         let text = format!(
-            "the copy of {} began late, so these groups can skip records at {}: {groups}",
+            "the older records of {} were not mirrored, so these groups may skip records on {}: \
+             {groups}",
             in_words(&topics),
             self.destination.name()
         );
         let remedy = format!(
-            "let them catch up at {}, or delete them",
+            "let them catch up on {}, or delete them",
             self.source.name()
         );
         Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))

@@ -59,12 +59,13 @@ impl MirrorView<'_> {
                 .map(|(left, groups)| self.left_finding(left, groups))
                 .collect(),
             Err(cause) => {
-                let text = format!("the groups of moved topics are not checked: {cause}");
+                let text =
+                    format!("the consumer groups of moved topics could not be checked: {cause}");
                 vec![Finding::new(
                     Severity::Note,
                     Code::NotChecked,
                     text,
-                    "repeat the command",
+                    "run the command again",
                 )]
             }
         }
@@ -204,7 +205,8 @@ impl MirrorView<'_> {
         let topics = Vec::from_iter(groups.topics);
         let words = in_words(&topics);
         let move_group = format!(
-            "stop the consumers on {source}. Before they start on {destination}, copy their offsets: {}",
+            "stop the consumers on {source}, and sync their offsets before you start them on \
+             {destination}: {}",
             self.command("switch", &topics)
         );
         let behind = format!("consumer offsets for the moved {words} are behind on {destination}");
@@ -212,18 +214,20 @@ impl MirrorView<'_> {
         let mut finding = match left {
             Left::Members if self.pairing.is_some() => {
                 let text =
-                    format!("consumers of the moved {words} still read the copy on {source}");
-                let remedy = format!("nothing while they stay. To move them, {move_group}");
+                    format!("consumers of the moved {words} are still reading from {source}");
+                let remedy = format!("they can stay there. To move them, {move_group}");
                 Finding::new(Severity::Note, Code::GroupLeftBehind, text, remedy)
             }
             Left::Members => {
                 let text = format!(
-                    "consumers of the moved {words} still run on {source}, and get no new records"
+                    "consumers of the moved {words} are still running on {source}, and receive no \
+                     new records"
                 );
                 Finding::new(Severity::Task, Code::GroupLeftBehind, text, move_group)
             }
             Left::OffsetsOfStayingGroup => {
-                let remedy = "nothing: the switch of the group's other topics copies these offsets";
+                let remedy = "no action is needed. These offsets are synced when you switch the \
+                              group's other topics";
                 Finding::new(Severity::Note, Code::OffsetsLeftBehind, behind, remedy)
             }
             Left::Offsets => {

@@ -173,17 +173,16 @@ impl MirrorView<'_> {
         let destination = self.destination.name();
         let remedy = if self.destination.listing.is_known() {
             format!(
-                "bring {source} back, or fail over without its newest records: truemirror \
+                "restore {source}, or fail over without its most recent records: truemirror \
                  failover {}",
                 verdict.flags_for_all()
             )
         } else {
-            format!("bring {source} back")
+            format!("restore {source}")
         };
         findings.extend(self.unanswered(self.source, remedy));
 
-        let remedy =
-            format!("bring {destination} back; until then the clients of {source} have no standby");
+        let remedy = format!("restore {destination}; until then, {source} has no standby");
         findings.extend(self.unanswered(self.destination, remedy));
         findings
     }
@@ -196,7 +195,7 @@ impl MirrorView<'_> {
         let name = facts.name();
 
         if facts.cluster.is_replaced() {
-            let text = format!("another cluster answers in place of {name}: {error}");
+            let text = format!("the address of {name} leads to a different cluster: {error}");
             let finding = Finding::new(
                 Obstacle,
                 Code::OtherSourceCluster,
@@ -207,13 +206,13 @@ impl MirrorView<'_> {
         }
 
         let (text, remedy) = if matches!(error, Unread::Blocked(_)) {
-            let text = format!("{name} is alive, but truemirror cannot use it\n{error}");
+            let text = format!("{name} is up, but truemirror cannot access it\n{error}");
             (
                 text,
-                "remove this cause, then test the login: truemirror check".to_owned(),
+                "fix the cause, then test the connection: truemirror check".to_owned(),
             )
         } else {
-            (format!("{name} does not answer\n{error}"), remedy)
+            (format!("{name} is unreachable\n{error}"), remedy)
         };
         let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
         self.leads().then_some(finding)
@@ -243,10 +242,9 @@ impl MirrorView<'_> {
             findings.extend(self.place_of_new_topics());
         }
         if both_have_clients && self.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
-            let text = "both clusters have had clients since the first start, so quotas and \
-                        configs of groups are not copied";
-            let remedy = "change them at both clusters, until a switch of all topics names the \
-                          active cluster";
+            let text = "both clusters have had clients from the start, so quotas and group configs \
+                        are not synced";
+            let remedy = "change them on both clusters until you switch all topics to one cluster";
             findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
         }
 
@@ -254,7 +252,7 @@ impl MirrorView<'_> {
         if link == Link::Mutual && policy == OnDivergence::Fail {
             let site = self.destination.name();
             let text =
-                format!("truemirror does not repair {site} when it returns after a failover");
+                format!("truemirror will not repair {site} when it comes back after a failover");
             let remedy = format!(
                 "set on_divergence = \"recreate\" or \"truncate\" in the mirror.policy of {site}"
             );
@@ -273,10 +271,12 @@ impl MirrorView<'_> {
         let default = self.cluster(side).name();
         let other = self.cluster(side.other()).name();
 
-        let text = format!("both clusters have active topics, and new topics belong to {default}");
+        let text = format!(
+            "both clusters have active topics; new topics are active on {default} by default"
+        );
         let remedy = format!(
-            "create the topic of an application on {other} only there, or switch it to {other} \
-             before the application starts"
+            "for an application on {other}, create its topic only there, or switch the topic to \
+             {other} before the application starts"
         );
         Some(Finding::new(Note, Code::NewTopics, text, remedy))
     }
@@ -385,11 +385,14 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "the first copy of {} still lacks {missing} offsets, and a failover now can lose their \
+            "the initial sync of {} has {missing} offsets to go, and a failover now may lose their \
              records",
             in_words(&topics)
         );
-        let remedy = format!("wait, and watch the copy: {}", self.describe_command());
+        let remedy = format!(
+            "wait for it to complete. To follow it, run: {}",
+            self.describe_command()
+        );
         Some(Finding::new(Wait, Code::FirstCopy, text, remedy).about(topics))
     }
 }
@@ -406,7 +409,7 @@ fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTre
 }
 
 fn accept_new_cluster(name: &str) -> String {
-    format!("if {name} was built anew, fail its topics over first, and then set its cluster_id")
+    format!("if {name} was rebuilt, fail over its topics first, and then update its cluster_id")
 }
 
 /// Without a process no wait ends, so these findings get the remedy that starts one.

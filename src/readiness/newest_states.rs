@@ -14,7 +14,7 @@ use crate::{Finding, Inspector, Severity, Verdict};
 /// The longest wait for the records of a state topic.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-const REMEDY: &str = "wait; if this lasts, run on the host of the process: truemirror check";
+const REMEDY: &str = "wait. If this persists, run on the truemirror host: truemirror check";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -101,6 +101,6 @@ fn finding_about(verdict: &Verdict, side: Side) -> Finding {
         (Severity::Note, &verdict.source.name)
     };
 
-    let text = format!("truemirror has not read the state topic at {cluster} to its end");
+    let text = format!("truemirror has not finished reading the state topic on {cluster}");
     Finding::new(severity, Code::StatesUnread, text, REMEDY)
 }

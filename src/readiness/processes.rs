@@ -14,8 +14,8 @@ use crate::Severity::{self, Obstacle, Task, Wait};
 use crate::view::MirrorView;
 use crate::{Finding, Process};
 
-const OPEN_PORT: &str =
-    "open this port between both hosts, and check [peers.security]; or end one of both processes";
+const OPEN_PORT: &str = "open this port between the two hosts and check [peers.security], or stop \
+                         one of the two processes";
 
 fn process_in_words(members: &[Identity], id: &str) -> String {
     match members.iter().find(|member| *member.sidecar_id == *id) {
@@ -28,8 +28,8 @@ fn process_in_words(members: &[Identity], id: &str) -> String {
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
-        "{} cannot reach the listener of {}, so the command could not end. Repeat it when \
-         the processes have moved their work, within a minute; or {OPEN_PORT}",
+        "{} cannot reach the listener of {}, so the command cannot complete. Try again in a \
+         minute, after the processes have rebalanced; or {OPEN_PORT}",
         process_in_words(members, from),
         process_in_words(members, to)
     ))
@@ -44,8 +44,8 @@ pub fn blocked_command(
 ) -> Option<String> {
     let owner = unreached_owner(offers, id, mirror)?;
     Some(format!(
-        "{} cannot reach the listener of {}, which has the mirror. Repeat the command with that \
-         address as --server; or {OPEN_PORT}",
+        "{} cannot reach the listener of {}, which runs the mirror. Try again with that address as \
+         --server; or {OPEN_PORT}",
         process_in_words(members, id),
         process_in_words(members, owner)
     ))
@@ -113,20 +113,39 @@ impl MirrorView<'_> {
         }
     }
 
+    /// The advice for topics that are not being mirrored yet.
+    pub(crate) fn await_mirroring(&self) -> String {
+        if self.has_no_process() {
+            return self.run_step();
+        }
+        if self.is_local && self.inspector.process_states.is_some() {
+            return format!(
+                "wait. To follow the progress, run: {}",
+                self.describe_command()
+            );
+        }
+
+        // Kafka lists a dead process until its session times out, even across a broker restart.
+        format!(
+            "check again in a minute. If truemirror at {} has stopped, status will say so by then",
+            self.destination.name()
+        )
+    }
+
     fn no_process(&self) -> Option<Finding> {
         if !self.has_no_process() {
             return None;
         }
         let (severity, effect) = if self.leads() {
-            (Obstacle, "nothing is copied")
+            (Obstacle, "nothing is being mirrored")
         } else if self.pairing.is_some() {
-            (Task, "nothing would be copied back after a switch")
+            (Task, "nothing would be mirrored back after a switch")
         } else {
             return None;
         };
 
         let site = self.destination.name();
-        let text = format!("truemirror does not run at {site}, so {effect}");
+        let text = format!("truemirror is not running at {site}, so {effect}");
         let remedy = self.run_step();
         Some(Finding::new(severity, Code::NoProcess, text, remedy))
     }
@@ -179,7 +198,7 @@ impl MirrorNetwork<'_> {
                 } else if let Some(broker) = self.broker_in_words(target) {
                     let offers_mirror = offer.mirrors.contains_key(self.mirror);
                     let severity = if offers_mirror { Wait } else { Task };
-                    let remedy = "find the cause on that host: truemirror check";
+                    let remedy = "to find the cause, run on that host: truemirror check";
                     findings.push(broken_path(severity, &process, &broker, remedy));
                 }
             }
@@ -210,7 +229,7 @@ impl MirrorNetwork<'_> {
 fn broken_path(severity: Severity, process: &str, target: &str, remedy: &str) -> Finding {
     let mut text = format!("{process} cannot reach {target}");
     if severity == Task {
-        text.push_str("; the work goes on without this path");
+        text.push_str("; mirroring continues without this connection");
     }
     Finding::new(severity, Code::PathBroken, text, remedy)
 }

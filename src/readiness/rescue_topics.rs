@@ -128,8 +128,7 @@ impl MirrorView<'_> {
         let RescueTopic { name, topic, .. } = rescue;
         if let Some(application) = application_of(topic) {
             return Some(format!(
-                "do not send them again: {}\n\
-                 if {topic} is an ordinary topic despite its name, send them: {}",
+                "do not replay them: {}\nif {topic} is an ordinary topic despite its name, run: {}",
                 LeftOut::Internal(application),
                 self.replay_command(from_ref(topic))
             ));
@@ -141,7 +140,7 @@ impl MirrorView<'_> {
         let (saved, active) = (place(self.destination, name)?, place(self.source, topic)?);
         if journal.has_lost_progress(&saved, self.source.topic_id(JOURNAL_TOPIC)) {
             return Some(format!(
-                "compare them with {topic}: {}\nto send all of them again: {}",
+                "compare them with {topic}: {}\nto replay all of them anyway, run: {}",
                 LeftOut::ProgressLost,
                 self.replay_command(from_ref(name))
             ));
@@ -153,8 +152,8 @@ impl MirrorView<'_> {
         let sampling = timeout_at(deadline, are_computed_again(&saved, &active, journal));
         sampling.await.ok()?.ok()?.then(|| {
             format!(
-                "do not send them again: {topic} on {} has most of the first ones already, so an \
-                 application has probably computed them again. Compare the others",
+                "do not replay them: {topic} on {} already contains most of the sampled records, \
+                 so an application has probably produced them again. Compare the rest manually",
                 self.source.name()
             )
         })
@@ -208,7 +207,8 @@ impl MirrorView<'_> {
         if self.source.listing.is_unknown() {
             let source = self.source.name();
             return format!(
-                "nothing until {source} answers: only {source} knows whether a replay has sent them"
+                "wait until {source} is reachable: only {source} knows whether they have been \
+                 replayed"
             );
         }
 
@@ -219,8 +219,8 @@ impl MirrorView<'_> {
         topics.dedup();
 
         format!(
-            "send them to the active cluster: {}\n\
-             but leave out the output topics of applications, which compute their lost records again",
+            "replay them to the active cluster: {}\n\
+             skip the output topics of stream processors, which produce their lost records again",
             self.replay_command(&topics)
         )
     }
@@ -239,7 +239,7 @@ impl MirrorView<'_> {
 
         let counts = rescues.iter().map(|rescue| rescue.records);
         let mut text = format!(
-            "the repair of {} has saved {} that {} lacked then",
+            "while repairing {}, truemirror saved {} that never reached {}",
             self.destination.name(),
             counted(counts.fold(0, i64::saturating_add)),
             self.source.name()
@@ -253,7 +253,8 @@ impl MirrorView<'_> {
             .map(|rescue| Arc::clone(&rescue.name))
             .collect();
         let remedy = format!(
-            "{advice}\nif nobody needs them, delete each rescue topic, or dismiss this task: {}",
+            "{advice}\n\
+             if the records are not needed, delete the rescue topics or dismiss this message: {}",
             self.command("recover", &names)
         );
         Finding::new(Task, Code::RescueTopic, text, remedy)

@@ -22,7 +22,7 @@ use crate::Severity::{Note, Obstacle, Task};
 use crate::view::MirrorView;
 use crate::words::{TOPICS_IN_COMMAND, in_words};
 
-const ON_PURPOSE: &str = "if that is on purpose, add the principal to \
+const ON_PURPOSE: &str = "if this is intentional, add the principal to \
                           mirror.acls.ignore_principals, or switch with --ignore-rights";
 
 impl MirrorView<'_> {
@@ -54,8 +54,10 @@ impl MirrorView<'_> {
             Side::Source => self.source.name(),
             Side::Destination => self.destination.name(),
         };
-        let text = format!("the logins of applications are not checked: {name} hides its users");
-        let remedy = "compare the SCRAM users of both clusters yourself";
+        let text = format!(
+            "application credentials were not checked: truemirror cannot list the users on {name}"
+        );
+        let remedy = "compare the SCRAM users of both clusters manually";
         Some(Finding::new(Note, Code::NotChecked, text, remedy))
     }
 
@@ -68,7 +70,7 @@ impl MirrorView<'_> {
         let destination = self.destination.name();
         Some(not_compared(
             &format!("{source} has no authorizer, so their principals are unknown"),
-            format!("make sure that each application has its user and its ACLs at {destination}"),
+            format!("make sure that each application has a user and ACLs on {destination}"),
         ))
     }
 
@@ -174,39 +176,43 @@ impl MirrorView<'_> {
 
         let reason = match doubt {
             Doubt::OpenSource => format!(
-                "with allow.everyone.if.no.acl.found, {source} may allow requests without an ACL \
-                 that {destination} refuses, such as {right}"
+                "with allow.everyone.if.no.acl.found, {source} may allow requests that \
+                 {destination} denies, such as {right}"
             ),
             Doubt::OpenDestination => format!(
-                "no ACL there allows {right}, and {destination} does not show whether \
-                 allow.everyone.if.no.acl.found is true"
+                "no ACL there allows {right}, and truemirror cannot read \
+                 allow.everyone.if.no.acl.found on {destination}"
             ),
             Doubt::Hosts => format!(
-                "its ACLs allow {right} only from some hosts, or from a network, which needs \
+                "its ACLs allow {right} only from some hosts, or from a subnet, which requires \
                  Kafka 4.4"
             ),
             Doubt::Narrowed => format!(
-                "its ACLs give only a part of a wide right at {source}, and do not allow {right}"
+                "its ACLs cover only part of a wildcard or prefixed ACL on {source}, and do not \
+                 allow {right}"
             ),
             Doubt::OtherOperation => {
-                format!("its ACLs may lack operations other than Read and Write, such as {right}")
+                format!(
+                    "its ACLs may be missing operations other than Read and Write, such as {right}"
+                )
             }
             Doubt::Login => format!(
-                "it lacks their SCRAM credentials, and the ACLs of {source} do not tell whether \
-                 they are applications"
+                "it does not have their SCRAM credentials, and the ACLs on {source} do not show \
+                 whether they are applications"
             ),
             Doubt::OwnPrincipal => format!(
-                "its ACLs do not allow {right}, but a reader of the state topic may be truemirror"
+                "its ACLs do not allow {right}, but a principal that reads the state topic may be \
+                 truemirror itself"
             ),
         };
         let text = format!(
-            "the rights of {} at {destination} are not checked: {reason}",
+            "the permissions of {} on {destination} could not be verified: {reason}",
             principals_in_words(gap)
         );
 
         let mut remedy = format!(
-            "try the applications at {destination}, or add principals that need not work there to \
-             mirror.acls.ignore_principals"
+            "test the applications on {destination}, or add principals that are not needed there \
+             to mirror.acls.ignore_principals"
         );
         let unread = match doubt {
             Doubt::OpenSource if settings.source.is_none() => Some(self.source),
@@ -216,7 +222,7 @@ impl MirrorView<'_> {
         if let Some(facts) = unread {
             let tools = facts.cluster.tools();
             let grant = tools.grant(&["DescribeConfigs"], &["--cluster"]);
-            remedy += &format!(", or let truemirror see whether the key is set: {grant}");
+            remedy += &format!(", or allow truemirror to read this broker setting: {grant}");
         }
         Finding::new(Note, Code::NotChecked, text, remedy).about(&gap.topics)
     }
@@ -228,12 +234,12 @@ impl MirrorView<'_> {
 
         let topics = Vec::from_iter(topics);
         let reason = format!(
-            "no ACL of {} names an application of {}, so its clients may be super users",
+            "{} has no application ACLs for {}, so the clients may be superusers",
             self.source.name(),
             in_words(&topics)
         );
         let remedy = format!(
-            "make sure that each client has its user and its rights at {}",
+            "make sure that each client has a user and permissions on {}",
             self.destination.name()
         );
         Some(not_compared(&reason, remedy).about(topics))
@@ -261,7 +267,7 @@ impl MirrorView<'_> {
             .tools()
             .allow_writes_to_each(&fenced);
         Some(format!(
-            "no mirror knows the ACL that denies Write to all users; remove it: {command}\n\
+            "an ACL that no mirror manages denies Write to all users; remove it: {command}\n\
              {ON_PURPOSE}"
         ))
     }
@@ -288,7 +294,7 @@ impl MirrorView<'_> {
         let first_topics = fenced.chunks(TOPICS_IN_COMMAND).next()?;
 
         let text = format!(
-            "{} denies all users Write on the empty {}, and no mirror knows this ACL",
+            "{} denies Write to all users on the empty {}, and no mirror manages this ACL",
             self.source.name(),
             in_words(&fenced)
         );
@@ -308,13 +314,14 @@ impl MirrorView<'_> {
         let destination = self.destination.name();
         if self.is_revoked_after_move(refused) {
             let text = format!(
-                "{} lost permissions on {destination} after the switch, so a switch back would be refused",
+                "{} lost permissions on {destination} after the switch, so failback is blocked",
                 principals_in_words(refused)
             );
             let finish = self.command("finish", &Vec::from_iter(refused.topics.iter().cloned()));
             let remedy = format!(
-                "if the applications stay on {source}, end the mirroring of their topics: {finish}\n\
-                 otherwise grant each permission again, first: {grant}"
+                "if the applications are staying on {source}, stop mirroring their topics \
+                 permanently: {finish}\n\
+                 otherwise restore the permissions, starting with: {grant}"
             );
             return Some(
                 Finding::new(Task, Code::AccessRevoked, text, remedy).about(&refused.topics),
@@ -322,17 +329,19 @@ impl MirrorView<'_> {
         }
 
         let mut text = format!(
-            "{} cannot work at {destination}, which lacks or denies {} of the rights at {source}",
+            "{} would be denied access on {destination}, which is missing {} of the permissions \
+             granted on {source}",
             principals_in_words(refused),
             refused.rights.len()
         );
         if at_destination.super_users.is_none() {
-            text += " (not checked: super users, who need no ACLs)";
+            text += " (superusers need no ACLs and were not checked)";
         }
 
         let remedy = format!(
-            "remove any ACL that denies a right, and copy the ACLs with include = [\"*\"] in \
-             [mirror.acls]\nor grant each right, first: {grant}\n{ON_PURPOSE}"
+            "remove any deny ACL, and sync the ACLs with include = [\"*\"] in [mirror.acls]\n\
+             or grant the permissions manually, starting with: {grant}\n\
+             {ON_PURPOSE}"
         );
         Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
     }
@@ -392,7 +401,7 @@ impl MirrorView<'_> {
 
         let destination = self.destination.name();
         let text = format!(
-            "{destination} lacks the SCRAM credentials of {}",
+            "{destination} is missing the SCRAM credentials of {}",
             abridged(&users, 5)
         );
         let remedy =
@@ -455,7 +464,7 @@ fn right_in_words(right: &AclRule) -> String {
 }
 
 fn not_compared(reason: &str, remedy: String) -> Finding {
-    let text = format!("the rights of applications are not compared: {reason}");
+    let text = format!("application permissions were not compared: {reason}");
     Finding::new(Note, Code::NotChecked, text, remedy)
 }
 
@@ -463,8 +472,8 @@ fn hidden_acls(facts: &ClusterInventory, error: &Unread) -> Finding {
     let tools = facts.cluster.tools();
     let grant = tools.grant(&["Describe"], &["--cluster"]);
     let finding = not_compared(
-        &format!("{} does not show its ACLs: {error}", facts.name()),
-        format!("compare them yourself, or {grant}"),
+        &format!("cannot list the ACLs on {}: {error}", facts.name()),
+        format!("compare them manually, or {grant}"),
     );
     Finding {
         grantee: tools.grantee(),

@@ -17,7 +17,8 @@ impl MirrorView<'_> {
     pub(crate) fn running_stop(&self) -> Option<Finding> {
         let topics: Vec<_> = self.states.running_stops(self.mirror).into_keys().collect();
         let text = format!(
-            "the {} of {} has not ended, so it is unknown which records stay at {}",
+            "the {} of {} is still in progress, so it is not yet known which records will be left \
+             on {}",
             self.kind_of_move(topics.first()?).name(),
             in_words(&topics),
             self.source.name()
@@ -29,7 +30,7 @@ impl MirrorView<'_> {
     /// The remedy while a switch or a failover runs.
     pub(crate) fn await_move(&self) -> String {
         let destination = self.destination.name();
-        format!("wait for its end, and start no client at {destination} before")
+        format!("wait for it to complete before you start clients on {destination}")
     }
 
     /// `covered` has the topics whose missing records another task names.
@@ -59,9 +60,13 @@ impl MirrorView<'_> {
         let topics: Vec<_> = results.into_keys().collect();
         let source = self.source.name();
         let is_certain = loss.records().least > 0;
-        let lacks = if is_certain { "lacks" } else { "can lack" };
+        let lacks = if is_certain {
+            "is missing"
+        } else {
+            "may be missing"
+        };
         let text = format!(
-            "{} {lacks} records of {} that only {source} has\nthe {} has left {left}",
+            "{} {lacks} records of {} that exist only on {source}\nthe {} left behind {left}",
             self.destination.name(),
             in_words(&topics),
             self.kind_of_move(topics.first()?).name()
@@ -69,16 +74,17 @@ impl MirrorView<'_> {
 
         // The repair of a pair ends this task, unless records are known to be missing.
         let remedy = if topics.iter().all(|topic| self.conflicts.contains(topic)) {
-            "end the conflict first; this task is no reason to prefer a cluster".to_owned()
+            "resolve the conflict first; do not choose a cluster based on this message".to_owned()
         } else if self.pairing.is_some() && !is_certain {
             format!(
-                "keep the data of {source}. This task ends when the pair has compared both clusters, \
-                 and has saved or copied these records\nto give them up, tell the owners of the topics, {}",
+                "keep the data on {source}. This message clears once truemirror has compared both \
+                 clusters and saved or mirrored these records\n\
+                 to accept the loss instead, notify the topic owners, {}",
                 self.dismissal(&topics)
             )
         } else {
             format!(
-                "keep the records at {source} until the owners of the topics know of them\n{}",
+                "keep the records on {source} until you have notified the topic owners\n{}",
                 self.dismissal(&topics)
             )
         };

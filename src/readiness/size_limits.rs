@@ -77,16 +77,18 @@ impl MirrorView<'_> {
         let topics: Vec<_> = limits.keys().cloned().collect();
 
         let text = format!(
-            "truemirror has raised retention.bytes of {} on {}, because a copy can be larger than \
-             its original\n{first} has {} instead of {}",
+            "truemirror has raised retention.bytes of {} on {}, because a mirrored topic can be \
+             larger than its source\n\
+             {first} has {} instead of {}",
             in_words(&topics),
             self.cluster(side).name(),
             limit.raised,
             limit.original
         );
         let remedy = format!(
-            "keep this value until retention has removed the copied records, such as those of \
-             {first}-{index} below offset {end}. This note then has the command that lowers it"
+            "keep this value until retention has removed the mirrored records, such as those of \
+             {first}-{index} below offset {end}. This note will then show the command that lowers \
+             it"
         );
         Some(Finding::new(Severity::Note, Code::RetentionRaised, text, remedy).about(topics))
     }
@@ -99,7 +101,7 @@ impl MirrorView<'_> {
 
         let active = self.cluster(side);
         let text = format!(
-            "retention.bytes of {} on {} can go back to its original value",
+            "retention.bytes of {} on {} can be restored to its original value",
             in_words(&topics),
             active.name()
         );

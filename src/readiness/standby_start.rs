@@ -76,24 +76,25 @@ impl MirrorView<'_> {
 
         let consequence = match readers.map(|readers| Vec::from_iter(readers.groups)) {
             Some(groups) if groups.is_empty() => {
-                format!("the retention on {source} still keeps these records")
+                format!("{source} still retains these records")
             }
             Some(groups) => format!(
-                "these groups have not read them, and would skip them on {destination}: {}",
+                "these groups have not consumed them, and would skip them on {destination}: {}",
                 abridged(&groups, GROUPS_IN_SENTENCE)
             ),
             None => format!("{source} has not reported which groups still need them"),
         };
         let text = format!(
-            "{destination} is missing the first records of {}\n\
-             {first} starts at offset {} there, and at {} on {source}\n{consequence}",
+            "{destination} is missing the oldest records of {}\n\
+             {first} starts at offset {} there, and at {} on {source}\n\
+             {consequence}",
             in_words(&topics),
             first_offsets.end,
             first_offsets.start
         );
 
         let mut remedy = format!(
-            "stay on {source} until its groups have read these records and its retention has \
+            "stay on {source} until its groups have consumed these records and retention has \
              removed them"
         );
         let finding = |remedy| Finding::new(Severity::Task, Code::StandbyStartsLate, text, remedy);
@@ -107,8 +108,9 @@ impl MirrorView<'_> {
         let deletion = self.deletion(Side::Destination, &topics).await;
         if let Deletion::Harmless { command } = &deletion {
             remedy.push_str(&format!(
-                "\nor copy the topic again, which leaves it without a standby for a while: \
-                 {command}\nwhen it is FAILED: {}",
+                "\nor mirror the topic again from scratch, which leaves it without a standby for a \
+                 while: {command}\n\
+                 once it is FAILED, run: {}",
                 self.command("recover", &topics)
             ));
         }

@@ -58,7 +58,12 @@ impl StopVerdict {
         let other_site = own
             .filter(|own| own.pair.is_some() && own.topics.is_empty())
             .filter(|own| own.source.answers == Some(false))
-            .map(|own| format!("{} does not answer, and may have clients", own.source.name));
+            .map(|own| {
+                format!(
+                    "{} is unreachable, and may still have clients",
+                    own.source.name
+                )
+            });
 
         let mut findings = report.into_findings(mirror, &is_selected);
         let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());

@@ -76,8 +76,9 @@ impl MirrorView<'_> {
         }
 
         let source = self.source.name();
-        let remedy =
-            format!("keep the original at {source}, and decide which cluster its clients use");
+        let remedy = format!(
+            "keep the original topic on {source}, and decide which cluster its clients should use"
+        );
         self.task(Code::IncompleteCopy, texts, &remedy)
     }
 
@@ -86,7 +87,7 @@ impl MirrorView<'_> {
         let texts = partitions.filter_map(|(key, value)| {
             Some((key.partition.topic, value.doubts.facts(self.source.name())?))
         });
-        let remedy = "tell the owners of the topic";
+        let remedy = "notify the topic owners";
         self.task(Code::RecordsMissing, texts.collect(), remedy)
     }
 
@@ -103,8 +104,8 @@ impl MirrorView<'_> {
                 )
             });
             let text = format!(
-                "{} removed the offsets {} before they were copied or rescued, so their records \
-                 are lost",
+                "{} deleted offsets {} before they were mirrored or rescued, so these records are \
+                 lost",
                 self.destination.name(),
                 abridged(&Vec::from_iter(ranges), RANGES_IN_SENTENCE)
             );
@@ -113,7 +114,7 @@ impl MirrorView<'_> {
         self.task(
             Code::RecordsExpired,
             texts.collect(),
-            "tell the owners of the topic",
+            "notify the topic owners",
         )
     }
 
@@ -121,7 +122,7 @@ impl MirrorView<'_> {
         let topics = self
             .states
             .noted_topics(NoteKind::FenceRemoved, self.mirror);
-        let text = "somebody has removed the write fence of the standby";
+        let text = "the write fence on the standby was removed outside truemirror";
         let texts = topics.into_iter().map(|name| (name, text.to_owned()));
         self.task(Code::FenceRemoved, texts.collect(), KEEP_FENCE)
     }
@@ -137,7 +138,8 @@ fn incomplete_copy_text(
     let pair_copies_it = pair_record.is_some_and(|record| !record.was_with_clients());
     (missing > 0 && !pair_copies_it).then(|| {
         format!(
-            "the failover came during the first copy, so {missing} offsets of {topic} are missing"
+            "the failover happened during the initial sync, so {missing} offsets of {topic} are \
+             missing"
         )
     })
 }
@@ -153,7 +155,8 @@ mod tests {
             restored_configs: vec![("retention.bytes".into(), None)],
             ..TopicValue::default()
         };
-        let text = "the failover came during the first copy, so 4 offsets of orders are missing";
+        let text =
+            "the failover happened during the initial sync, so 4 offsets of orders are missing";
 
         let cases = [
             (0, None, None),

@@ -129,11 +129,13 @@ impl MirrorView<'_> {
             destination,
         } = self.names();
         let text = format!(
-            "{destination} is no standby for {}, which mirror.topics at {destination} does not select",
+            "{destination} is not a standby for {}, which mirror.topics at {destination} does not \
+             select",
             in_words(&topics)
         );
         let remedy = format!(
-            "nothing if the applications stay on {source}; otherwise change include or exclude at {destination}"
+            "change include or exclude at {destination}, unless the applications are staying on \
+             {source}"
         );
         Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
     }
@@ -195,7 +197,7 @@ impl MirrorView<'_> {
         }
 
         let text = format!(
-            "only truemirror at {} selects {}, so this site does not check them",
+            "only truemirror at {} selects {}, so this site cannot check them",
             self.destination.name(),
             in_words(&topics)
         );
@@ -316,7 +318,7 @@ impl MirrorView<'_> {
         (selection == TopicSelection::OriginUnknown).then(|| {
             format!(
                 "\ntruemirror has not read the state topic on {}, so it cannot tell whether this \
-                 topic was copied from {}",
+                 topic was mirrored from {}",
                 self.source.name(),
                 self.destination.name()
             )
@@ -339,7 +341,7 @@ impl MirrorView<'_> {
                 problem
             } else {
                 Problem {
-                    detail: format!("the newest state of {name} is not read"),
+                    detail: format!("the latest state of {name} has not been read yet"),
                     ..UnreadyCause::NotCopied.into()
                 }
             };
@@ -384,12 +386,14 @@ impl MirrorView<'_> {
         let deletion = self.deletion(Side::Destination, topics).await;
         let remedy = match &deletion {
             Deletion::Harmless { command } => {
-                format!("the copy has no record of its own, so delete it: {command}")
+                format!(
+                    "the mirrored topic has no records of its own, so you can delete it: {command}"
+                )
             }
             Deletion::Destroys { records } => format!(
-                "{}. To go on with them there: {}\n\
-                 if the original was deleted on purpose and nobody needs its records, delete the \
-                 topic on {destination} too",
+                "{}. To keep using them there, run: {}\n\
+                 if the source topic was deleted intentionally and its records are not needed, \
+                 delete the topic on {destination} too",
                 Deletion::words_of_loss(*records, destination),
                 self.command("failover", topics)
             ),
@@ -419,7 +423,7 @@ impl MirrorView<'_> {
                     TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_) => Task,
                 };
                 let text = format!(
-                    "mirror {} selects {words} on {source}, but copies no records",
+                    "mirror {} selects {words} on {source}, but cannot start mirroring",
                     self.mirror
                 );
                 let remedy = obstacle.in_words(self.mirror, &in_command(topics));
@@ -429,8 +433,8 @@ impl MirrorView<'_> {
             UnreadyCause::Repairing => self.repair_finding(topics),
             UnreadyCause::Undecided => {
                 let text = format!(
-                    "both clusters have {words}, and no command says which is active, so there is \
-                     no copy"
+                    "both clusters have {words} and neither has been made active, so nothing is \
+                     being mirrored"
                 );
                 let remedy = self.pairing.map(|pairing| {
                     let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
@@ -440,33 +444,32 @@ impl MirrorView<'_> {
             }
             UnreadyCause::SourceGone => {
                 let text = format!(
-                    "{source} no longer shows the original of {words}, and {destination} still \
-                     has the copy"
+                    "{source} no longer has {words}, but {destination} still has the mirrored \
+                     records"
                 );
                 self.gone_source_finding(text, topics).await
             }
             UnreadyCause::SourceRecreated => {
                 let text = format!(
-                    "somebody has deleted and recreated {words} on {source}\n\
-                     {destination} still has the old records, and receives no new ones until you \
-                     delete its copy"
+                    "someone deleted and recreated {words} on {source}\n\
+                     {destination} still has the old records, and will receive no new ones until \
+                     you delete the topic there"
                 );
                 self.gone_source_finding(text, topics).await
             }
             UnreadyCause::OnlyCopy => {
                 let text =
-                    format!("{source} has {words}, which somebody has deleted at {destination}");
+                    format!("{source} still has {words}, which someone deleted on {destination}");
                 self.start_or_delete(text, topics).await
             }
             UnreadyCause::OnlyAtStandby => {
-                let text =
-                    format!("only {source} has {words}, and no command has sent its clients there");
+                let text = format!("only the standby {source} has {words}");
                 self.start_or_delete(text, topics).await
             }
             UnreadyCause::Ended => {
                 let text = format!("both clusters have lost or replaced {words}");
-                let remedy =
-                    "wait for metadata_refresh_interval: truemirror then forgets the old topic";
+                let remedy = "wait for metadata_refresh_interval to pass; truemirror then drops \
+                              its state for the old topic";
                 Finding::new(Obstacle, Code::TopicEnded, text, remedy)
             }
             UnreadyCause::TooManyPartitions => {
@@ -475,17 +478,18 @@ impl MirrorView<'_> {
                 let alternative = match &deletion {
                     Deletion::Harmless { command } => {
                         format!(
-                            "or, if no client uses the copy at {destination}, delete it: {command}"
+                            "or, if no client uses the topic on {destination}, delete it there: \
+                             {command}"
                         )
                     }
                     Deletion::Destroys { records } => format!(
-                        "keep the topic: {}. Once the partitions match, status names the steps \
-                         that bring these records to {source}",
+                        "keep the topic: {}. Once the partition counts match, status shows how to \
+                         get these records to {source}",
                         Deletion::words_of_loss(*records, destination)
                     ),
                 };
                 let remedy = format!(
-                    "add the partitions at {source}:\n{}\n{alternative}",
+                    "add the partitions on {source}:\n{}\n{alternative}",
                     self.commands_that_add_partitions(topics).join("\n")
                 );
                 deletion.marking(Finding::new(
@@ -502,13 +506,9 @@ impl MirrorView<'_> {
                 Finding::new(Obstacle, Code::TopicPaused, text, remedy)
             }
             UnreadyCause::NotCopied => {
-                let text = format!("{destination} has no complete copy of {words} yet: {detail}");
-                // Kafka lists a dead process until its session ends, also after a restart of Kafka.
-                let remedy = format!(
-                    "wait if truemirror runs at {destination}, else start it. To watch the copy: {}",
-                    self.describe_command()
-                );
-                Finding::new(Wait, Code::NotCopied, text, remedy)
+                let text =
+                    format!("mirroring of {words} to {destination} is not ready yet: {detail}");
+                Finding::new(Wait, Code::NotCopied, text, self.await_mirroring())
             }
         }
     }
@@ -525,13 +525,13 @@ impl MirrorView<'_> {
         let deletion = self.deletion(Side::Source, topics).await;
         let remedy = match &deletion {
             Deletion::Harmless { command } => {
-                format!("if clients use {source}, {start}\nelse delete it: {command}")
+                format!("if clients use {source}, {start}\notherwise delete it: {command}")
             }
             Deletion::Destroys { records } => format!(
-                "{}. To copy them to {destination}, {start}\n\
+                "{}. To mirror them to {destination}, {start}\n\
                  then, if the applications belong on {destination}, move the topic there: {}\n\
-                 if the topic was deleted on purpose and nobody needs its records, delete it on \
-                 {source} too",
+                 if the topic was deleted intentionally and its records are not needed, delete it \
+                 on {source} too",
                 Deletion::words_of_loss(*records, source),
                 self.command("switch", topics)
             ),

@@ -45,7 +45,7 @@ impl MirrorView<'_> {
             .map(|(name, offsets)| format!("{name} {offsets}"))
             .collect();
         let text = format!(
-            "these offsets on {destination} are not confirmed against {source}: {}\n\
+            "these offsets on {destination} have not been verified against {source}: {}\n\
              they were appended during leader elections, so a record may be missing or shifted",
             abridged(&places, SHOWN_PARTITIONS)
         );
@@ -55,8 +55,7 @@ impl MirrorView<'_> {
         } else {
             self.dismissal(&Vec::from_iter(stopped_topics))
         };
-        let remedy =
-            format!("tell the owners of the topics before their clients move\n{next_step}");
+        let remedy = format!("notify the topic owners before their clients move\n{next_step}");
         let topics: BTreeSet<_> = unconfirmed.into_keys().map(|name| name.topic).collect();
         Some(Finding::new(Severity::Task, Code::UnconfirmedOffsets, text, remedy).about(topics))
     }

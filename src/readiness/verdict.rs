@@ -321,10 +321,10 @@ impl Verdict {
     /// are those of a mirror without any state. Scripts know this obstacle as `not-checked`.
     pub fn withdraw(&mut self, state_topic: &str) {
         let text = format!(
-            "cannot read {state_topic} at {}, so the states of the topics are unknown",
+            "cannot read {state_topic} on {}, so the topic states are unknown",
             self.destination.name
         );
-        let remedy = "find the cause: truemirror check";
+        let remedy = "to find the cause, run: truemirror check";
         let obstacle = Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy);
         self.findings = vec![obstacle];
 
@@ -462,8 +462,7 @@ mod tests {
 
         assert_eq!(
             verdict.loss.unwrap().text,
-            "an unknown number of records (eu is another cluster than the one that was copied to \
-             us)"
+            "an unknown number of records (eu is not the cluster that was mirrored to us)"
         );
     }
 

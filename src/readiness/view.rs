@@ -136,7 +136,7 @@ impl<'v> MirrorView<'v> {
     /// The last line of the remedy for a task that only an operator ends.
     pub(crate) fn dismissal(&self, topics: &[Arc<str>]) -> String {
         format!(
-            "then dismiss this task: {}",
+            "then dismiss this message: {}",
             self.command("recover", topics)
         )
     }

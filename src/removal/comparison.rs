@@ -88,7 +88,7 @@ impl Subject<'_> {
             Alignment::Unavailable(message) => Verdict::Unknown(in_partition(&message)),
             Alignment::InUse { reason, .. } => Verdict::Differs(in_partition(&reason)),
             Alignment::Misplaced(offsets) => Verdict::Differs(in_partition(&format!(
-                "an append is misplaced at {offsets}"
+                "records were appended at the wrong position at {offsets}"
             ))),
             Alignment::Differs(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);

@@ -111,7 +111,7 @@ pub(super) async fn creation_obstacle(
             }
         }
         Err(error) => {
-            let step = "create a topic with the partitions, replicas and configs of the copy";
+            let step = "create a topic with the same partitions, replicas and configs";
             return Obstacle::of_refusal(error, step).map(Some);
         }
     }
@@ -140,7 +140,9 @@ pub(super) async fn hold_obstacle(
     let timeout = subject.settings.request_timeout;
     match validate_topic_configs(&connection, subject.name, &changes, timeout).await {
         Ok(()) => Ok(None),
-        Err(error) => Obstacle::of_refusal(error, "hold the configs of the copy").map(Some),
+        Err(error) => {
+            Obstacle::of_refusal(error, "override the configs of the mirrored topic").map(Some)
+        }
     }
 }
 
@@ -213,7 +215,8 @@ impl Brokers {
             side: Side::Destination,
             operations: vec!["Create"],
             resource: Resource::TopicPrefix(rescue_prefix(topic)),
-            purpose: "ask the destination's create.topic.policy.class.name about the new topic",
+            purpose: "validate the new topic against the destination's \
+                      create.topic.policy.class.name",
         })
     }
 

@@ -21,7 +21,7 @@ use super::obstacle::{Obstacle, Resource, is_denied};
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-const TO_COPY: &str = "copy it again";
+const TO_COPY: &str = "mirror it again";
 const TO_RESCUE: &str = "save the records that only the destination has";
 
 impl Subject<'_> {

@@ -83,9 +83,9 @@ pub(super) fn destination_operations(
 pub(super) fn long_prefix_obstacle(to_copy: &[LogToCopy], limit: i64) -> Option<Obstacle> {
     let log = to_copy.iter().find(|log| log.source.log_start > limit)?;
     Some(Obstacle::Fatal(format!(
-        "partition {} of the source starts at offset {}, and mirror.fill.prefix_limit allows \
-         {limit} to be filled in front of it; nothing was deleted; raise this limit, or set \
-         mirror.fill.method = \"takeover\"",
+        "source partition {} starts at offset {}, but mirror.fill.prefix_limit allows {limit} \
+         fillers before it; nothing was deleted; raise this limit, or set mirror.fill.method = \
+         \"takeover\"",
         log.partition, log.source.log_start
     )))
 }
@@ -160,6 +160,6 @@ mod tests {
         let Some(Obstacle::Fatal(message)) = long_prefix_obstacle(&to_copy, 49) else {
             panic!("the prefix is longer than the limit");
         };
-        assert!(message.starts_with("partition 1 of the source starts at offset 50"));
+        assert!(message.starts_with("source partition 1 starts at offset 50"));
     }
 }

@@ -70,7 +70,7 @@ impl Obstacle {
             side: Side::Destination,
             operations: vec!["Describe"],
             resource: Resource::TransactionalIds,
-            purpose: "see that no open transaction will write its marker into the new copy",
+            purpose: "check that no open transaction will write its marker to the recreated topic",
         }
     }
 
@@ -79,8 +79,8 @@ impl Obstacle {
             side: Side::Destination,
             operations: vec!["ClusterAction"],
             resource: Resource::Cluster,
-            purpose: "write the control records that the copy needs (from Kafka 3.8 on, Alter is \
-                      enough)",
+            purpose: "write the control records that mirroring needs (since Kafka 3.8, Alter is \
+                      sufficient)",
         }
     }
 
@@ -99,7 +99,7 @@ impl Obstacle {
                     .remedy(operations, &resource.arguments());
                 let operations = operations.join(", ");
                 format!(
-                    "truemirror lacks {operations} on {resource} at the {side} to {purpose}; \
+                    "truemirror needs {operations} on {resource} on the {side} to {purpose}; \
                      {remedy}"
                 )
             }
@@ -119,7 +119,7 @@ impl Obstacle {
                 "change the destination's create.topic.policy.class.name or \
                  alter.config.policy.class.name"
             }
-            Some(_) => "look at the configs of the topic and at the destination broker's log",
+            Some(_) => "check the topic configs and the destination broker's log",
         };
 
         Ok(Self::Refused(format!(
@@ -171,7 +171,7 @@ mod tests {
             ),
             (
                 refused(ErrorCode::INVALID_CONFIG),
-                Some("look at the configs"),
+                Some("check the topic configs"),
             ),
             (refused(ErrorCode::THROTTLING_QUOTA_EXCEEDED), None),
             (refused(ErrorCode::NOT_CONTROLLER), None),

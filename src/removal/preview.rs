@@ -54,7 +54,7 @@ impl Decision {
     fn of(verdict: Verdict, policy: OnDivergence) -> Result<Self, Unknown> {
         let preview = match verdict {
             Verdict::Same => {
-                Preview::Continues("the active cluster has all records of this copy".to_owned())
+                Preview::Continues("the active cluster has all records of this topic".to_owned())
             }
             Verdict::BehindStop(message) => Preview::Continues(message),
             Verdict::Fails(message) => Preview::Fails(message),
@@ -131,8 +131,8 @@ impl Subject<'_> {
         }
 
         Ok(Removal {
-            reason: "the comparison takes too long, so these numbers are upper limits; truemirror \
-                     plan compares without a time limit"
+            reason: "the comparison timed out, so these numbers are upper bounds; truemirror plan \
+                     compares without a timeout"
                 .to_owned(),
             cuts,
             rescue_starts,
@@ -166,7 +166,7 @@ impl Subject<'_> {
     ) -> Result<Preview, Unknown> {
         let cuts = self.surpluses(self.common_partitions().collect()).await?;
         if cuts.is_empty() {
-            let message = format!("{reason}; no partition has an end that truemirror could remove");
+            let message = format!("{reason}; no partition can be repaired by truncating it");
             return Ok(Preview::Fails(message));
         }
 

@@ -19,41 +19,41 @@ pub enum Unknown {
     #[error("{0}")]
     Comparison(String),
 
-    #[error("the {side} answers {code} for the topic")]
+    #[error("the {side} returned {code} for the topic")]
     TopicError { side: Side, code: ErrorCode },
 
-    #[error("the {side} answers {code} for the commits of group {group}")]
+    #[error("the {side} returned {code} for the offsets of group {group}")]
     GroupError {
         side: Side,
         group: Arc<str>,
         code: ErrorCode,
     },
 
-    #[error("{partition} at the {side}: {reason}")]
+    #[error("{partition} on the {side}: {reason}")]
     EndsFailed {
         side: Side,
         partition: TopicPartition,
         reason: String,
     },
 
-    #[error("the {side} does not say where {partition} ends")]
+    #[error("the {side} did not report the end offset of {partition}")]
     EndsMissing {
         side: Side,
         partition: TopicPartition,
     },
 
-    #[error("the {side} does not show the configs of {topic}: {refusal}")]
+    #[error("cannot read the configs of {topic} on the {side}: {refusal}")]
     ConfigsRefused {
         side: Side,
         topic: Arc<str>,
         refusal: String,
     },
 
-    #[error("the {side} does not show the configs of {topic}")]
+    #[error("cannot read the configs of {topic} on the {side}")]
     ConfigsMissing { side: Side, topic: Arc<str> },
 
     /// The preview has taken longer than its caller waits. The limit is in words, such as `30s`.
-    #[error("it has not ended within {time_limit}")]
+    #[error("it did not complete within {time_limit}")]
     TimedOut { time_limit: String },
 }
 

@@ -54,7 +54,7 @@ pub enum RescueError {
     #[error("cannot read the records to save")]
     Read(#[from] ReadError),
     /// A leader does not say where its log begins and ends.
-    #[error("{partition}: the leader does not say where the log ends")]
+    #[error("{partition}: the leader did not report the end offset")]
     Ends {
         /// The partition.
         partition: TopicPartition,
@@ -84,7 +84,7 @@ pub enum RescueError {
         source: EncodeError,
     },
     /// The rescue topic did not take the records in time.
-    #[error("{partition} did not take the records within {after:?}")]
+    #[error("{partition} did not accept the records within {after:?}")]
     Late {
         /// The partition of the rescue topic.
         partition: TopicPartition,

@@ -115,7 +115,7 @@ fn pem_certificates(
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         Ok(_) => Err(unusable(
             location,
-            "has no certificate in PEM form, and is no JKS or PKCS12 store",
+            "has no certificate in PEM form, and is not a JKS or PKCS12 store",
         )),
         Err(_) => Err(unusable(location, "is not a complete PEM file")),
     }
@@ -125,7 +125,7 @@ fn pem_certificates(
 fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
     let location = &identity.key_file;
     let bytes = read_content(location)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| unusable(location, "is no PEM file"))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| unusable(location, "is not a PEM file"))?;
 
     let encrypted = pem_blocks(text).find(|(label, _)| *label == "ENCRYPTED PRIVATE KEY");
     if let Some((_, body)) = encrypted {
@@ -196,7 +196,7 @@ fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
     if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
         return Ok(bytes);
     }
-    let text = decode(&bytes).map_err(|_| unusable(location, "is no PEM file"))?;
+    let text = decode(&bytes).map_err(|_| unusable(location, "is not a PEM file"))?;
     Ok(Zeroizing::new(text.into_owned().into_bytes()))
 }
 

@@ -129,7 +129,9 @@ fn certificate(der: &[u8]) -> CertificateDer<'static> {
 fn only_key<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
     match (keys.next(), keys.next()) {
         (Some(key), None) => Ok(key),
-        (None, _) => Err("has no private key: without a client certificate, name no key store"),
+        (None, _) => {
+            Err("has no private key: if you do not use a client certificate, omit the key store")
+        }
         _ => Err(
             "has several private keys: copy one into its own store with keytool -importkeystore \
              -srcalias",

@@ -269,7 +269,7 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
 
 fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
     FileError::of(format!(
-        "the certificate in {} and the key in {} do not belong together: {error}",
+        "the certificate in {} and the key in {} do not match: {error}",
         identity.cert_file, identity.key_file
     ))
 }
@@ -284,7 +284,7 @@ fn roots_of(
     for certificate in &listed {
         roots.add(certificate.clone()).map_err(|error| {
             FileError::of(format!(
-                "{location} has a certificate that cannot be an authority's: {error}"
+                "{location} has a certificate that is not a valid CA certificate: {error}"
             ))
         })?;
     }
@@ -298,7 +298,7 @@ fn system_roots() -> Result<RootCertStore, FileError> {
     let (usable, _) = roots.add_parsable_certificates(system.certs);
     if usable == 0 {
         return Err(FileError::of(
-            "this system has no certificates of authorities: set ca_file",
+            "this system has no CA certificates: set ca_file",
         ));
     }
     Ok(roots)
@@ -334,7 +334,7 @@ mod tests {
             assert_eq!(server_of("ec-256.pem", key), Ok(()), "{key}");
 
             let said = server_of("ca.pem", key).unwrap_err();
-            assert!(said.contains("do not belong together"), "{said}");
+            assert!(said.contains("do not match"), "{said}");
         }
     }
 

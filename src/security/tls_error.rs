@@ -17,18 +17,18 @@ pub enum TlsError {
     #[error("the files for TLS cannot be used: {0}")]
     Files(FileError),
     /// The host is neither a name nor an address, so no certificate can match it.
-    #[error("{host:?} is neither a host name nor an address, so that no certificate can be for it")]
+    #[error("{host:?} is neither a host name nor an IP address, so no certificate can match it")]
     Host {
         /// The host as it was given.
         host: String,
     },
     /// The other side does not answer in TLS.
-    #[error("the other side does not speak TLS there")]
+    #[error("the peer does not use TLS on this port")]
     NotTls,
     /// The other side closes the connection during the handshake.
     #[error(
-        "the other side closed the connection during the TLS handshake: it does not speak TLS \
-         there, or it refuses the connection"
+        "the peer closed the connection during the TLS handshake: it does not use TLS on this \
+         port, or it rejects the connection"
     )]
     Closed,
     /// The certificate of the other side is not valid.
@@ -38,7 +38,7 @@ pub enum TlsError {
         why: String,
     },
     /// The other side refuses the handshake with a TLS alert.
-    #[error("the other side refused the TLS handshake ({alert}): {why}")]
+    #[error("the peer rejected the TLS handshake ({alert}): {why}")]
     Refused {
         /// The name of the alert.
         alert: String,
@@ -107,14 +107,13 @@ const OTHER_HOST: &str = "is for another host";
 fn certificate_message(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            format!("{EXPIRED}: renew it there, or look at this machine's clock")
+            format!("{EXPIRED}: renew it there, or check this machine's clock")
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            format!("{NOT_YET_VALID}: look at the clocks of both machines")
+            format!("{NOT_YET_VALID}: check the clocks of both machines")
         }
         CertificateError::UnknownIssuer => {
-            "is from an authority that is not trusted here: ca_file or the trust store must hold \
-             the certificate of the authority that issued it"
+            "was issued by an untrusted CA: add the CA's certificate to ca_file or the trust store"
                 .to_owned()
         }
         CertificateError::NotValidForName => OTHER_HOST.to_owned(),
@@ -141,8 +140,8 @@ fn other_host_message(expected: &ServerName<'_>, presented: &[String]) -> String
     };
 
     format!(
-        "{OTHER_HOST}: {expected} was asked for, it is for {presented}; correct the address \
-         (brokers name theirs in advertised.listeners) or the certificate's names"
+        "{OTHER_HOST}: expected {expected}, but it is for {presented}; correct the address (for \
+         brokers, in advertised.listeners) or the names in the certificate"
     )
 }
 
@@ -156,20 +155,16 @@ fn alert_message(alert: AlertDescription, has_certificate: bool) -> &'static str
              properties file: ssl.keystore.location)"
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
-        AlertDescription::UnknownCA => {
-            "it does not trust the authority that issued our certificate"
-        }
+        AlertDescription::UnknownCA => "it does not trust the CA that issued our certificate",
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateRequired
-        | AlertDescription::AccessDenied => "it does not take our certificate",
-        AlertDescription::ProtocolVersion => {
-            "it has no version of TLS in common with us (1.2, 1.3)"
-        }
+        | AlertDescription::AccessDenied => "it does not accept our certificate",
+        AlertDescription::ProtocolVersion => "it supports neither TLS 1.2 nor TLS 1.3",
         AlertDescription::HandshakeFailure => {
-            "it has no cipher in common with us, or requires a client certificate"
+            "there is no common cipher suite, or it requires a client certificate"
         }
-        _ => "its log says why",
+        _ => "see its log for the cause",
     }
 }

@@ -25,9 +25,9 @@ pub(super) struct Trusted {
 /// A server's certificate that names itself as its issuer, and that `ca_file` does not list.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "is self-signed and not trusted here: no authority issued it, so ca_file or the trust store \
-     must hold this certificate itself. Get it from the administrator of the server. Its subject \
-     is {subject:?}, its SHA-256 fingerprint is {fingerprint}"
+    "is self-signed and not trusted: no CA issued it, so ca_file or the trust store must contain \
+     the certificate itself. Get it from the server's administrator. Its subject is {subject:?}, \
+     and its SHA-256 fingerprint is {fingerprint}"
 )]
 pub(super) struct SelfSigned {
     subject: String,

@@ -122,7 +122,7 @@ pub enum UsersError {
         source: std::io::Error,
     },
     /// It is too large, or no text.
-    #[error("{path} is no users file: {what}")]
+    #[error("{path} is not a valid users file: {what}")]
     NotUsers {
         /// The file.
         path: String,

@@ -37,7 +37,7 @@ impl CallOutcome {
 
     pub(super) fn unanswered() -> Self {
         Self {
-            detail: Some("the connection ended before the answer".into()),
+            detail: Some("the connection closed before the response".into()),
             ..Self::new(CommandResult::Unknown)
         }
     }

@@ -17,69 +17,68 @@ use truemirror_wire::frame::FrameLengthError;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
     /// A frame length below zero.
-    #[error("a frame length of {length} is no length")]
+    #[error("invalid frame length {length}")]
     NegativeLength { length: i32 },
     /// A frame length above the limit.
     #[error(transparent)]
     Oversized(#[from] FrameLengthError),
     /// A TLS handshake.
     #[error(
-        "this looks like TLS, and the listener speaks the Kafka protocol without it; set \
-         security.protocol=PLAINTEXT at the client"
+        "this looks like TLS, but the listener does not use TLS; set security.protocol=PLAINTEXT \
+         on the client"
     )]
     Tls,
     /// An HTTP request.
     #[error(
-        "this looks like HTTP, and the listener speaks the Kafka protocol; metrics and status are \
-         at the address of http.bind"
+        "this looks like HTTP, but the listener uses the Kafka protocol; metrics and status are \
+         served at http.bind"
     )]
     Http,
     /// Another protocol than TLS, or a handshake that failed.
-    #[error("no TLS connection: {0}; the listener speaks TLS ([listener.tls])")]
+    #[error("TLS connection failed: {0}; the listener requires TLS ([listener.tls])")]
     TlsHandshake(TlsError),
     /// A TLS handshake that takes too long.
     #[error(
-        "the TLS handshake was not done within {after:?}; the listener speaks TLS ([listener.tls])"
+        "the TLS handshake did not complete within {after:?}; the listener requires TLS \
+         ([listener.tls])"
     )]
     SlowHandshake { after: Duration },
     /// A call before the login.
     #[error(
-        "the client called api key {api_key} without a login, but [listener.sasl] requires one; \
-         truemirror sent no answer"
+        "the client sent api key {api_key} without authenticating, which [listener.sasl] requires; \
+         truemirror sent no response"
     )]
     NotLoggedIn { api_key: i16 },
     /// A login that failed.
-    #[error("the login failed: {0}")]
+    #[error("authentication failed: {0}")]
     Login(&'static str),
     /// A login that takes too long.
-    #[error("the login was not done within {after:?}")]
+    #[error("authentication did not complete within {after:?}")]
     SlowLogin { after: Duration },
     /// A user who is gone.
-    #[error(
-        "user {user:?} is gone from the users file, or has other roles or another password now"
-    )]
+    #[error("user {user:?} was removed from the users file, or its roles or password have changed")]
     UserChanged { user: String },
     /// A response of ours that the requested version cannot express.
-    #[error("an answer cannot be written")]
+    #[error("cannot encode a response")]
     Unwritable,
     /// A request header that cannot be read.
-    #[error("the request header does not read: {0}")]
+    #[error("cannot parse the request header: {0}")]
     Header(DecodeError),
     /// A call that is not offered.
     #[error(
-        "api key {api_key} in version {version} is not offered here; this is no Kafka broker, \
-         connect clients to a cluster"
+        "api key {api_key} version {version} is not supported; this is not a Kafka broker, so \
+         connect clients to a cluster instead"
     )]
     UnknownApi { api_key: i16, version: i16 },
     /// A version that is not offered.
-    #[error("{api} ({api_key}) is not offered in version {version}")]
+    #[error("{api} ({api_key}) version {version} is not supported")]
     UnsupportedVersion {
         api: &'static str,
         api_key: i16,
         version: i16,
     },
     /// A request body that cannot be read.
-    #[error("the body of {api} ({api_key}) version {version} does not read: {source}")]
+    #[error("cannot parse the body of {api} ({api_key}) version {version}: {source}")]
     Body {
         api: &'static str,
         api_key: i16,
@@ -87,10 +86,12 @@ pub(super) enum ConnectionError {
         source: DecodeError,
     },
     /// A frame that takes too long to arrive.
-    #[error("the client did not send a whole request within {after:?}: only {got} bytes arrived")]
+    #[error(
+        "the client did not send a complete request within {after:?}: only {got} bytes arrived"
+    )]
     SlowSender { after: Duration, got: usize },
     /// A response that the peer does not read in time.
-    #[error("an answer was not read within {after:?}")]
+    #[error("the client did not read a response within {after:?}")]
     SlowReader { after: Duration },
     /// More connections than limits.connections.
     #[error(

@@ -29,11 +29,7 @@ impl MirrorService {
         // that is gone for good must not prevent the deletion.
         let is_source_reachable = shown.is_some_and(|shown| shown.source.reachable);
         if is_source_reachable && let Some(fence) = &fence {
-            let message = format!(
-                "the source still has the write fence. For a failback, start the mirror in the \
-                 other direction first: it takes the fence over. Remove the fence yourself only \
-                 if no mirror will copy back: {fence}"
-            );
+            let message = format!("the mirror cannot be deleted while {fence}");
             return Err(CallError::new(ErrorCode::CLUSTER_MIRROR_NOT_EMPTY, message));
         }
 
@@ -44,8 +40,8 @@ impl MirrorService {
             warn!(
                 %mirror,
                 fence,
-                "mirror deleted: truemirror forgets its write fence, and no mirror takes it over. \
-                 Remove it yourself"
+                "mirror deleted: its write fence is no longer managed by any mirror, so remove it \
+                 manually"
             );
         }
         Ok(())

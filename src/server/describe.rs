@@ -24,11 +24,11 @@ use truemirror_wire::switch_record::SwitchFields;
 use super::mirror_service::MirrorService;
 
 /// The reason of each partition of a recorded topic that the configuration does not select.
-const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the \
-                          copy stays read-only; select it again, or stop it";
+const UNSELECTED: &str = "mirror.topics does not select the topic, so it is not being mirrored and \
+                          stays read-only; select it again, or stop it";
 
 /// The reason of a topic that a stop has added.
-const ADDING: &str = "the stop first copies this new topic of the source";
+const ADDING: &str = "mirroring this new source topic before stopping it";
 
 type PartitionsByTopic = BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>>;
 
@@ -260,8 +260,8 @@ pub(super) fn describe_write_fence(
         .collect();
     (!fenced.is_empty()).then(|| {
         format!(
-            "the write fence of a switch may still be at the source. To remove it, remove the ACL \
-             there that denies Write to User:* on: {}",
+            "the write fence of a switch may still be in place on the source. To remove it, delete \
+             the ACL there that denies Write to User:* on: {}",
             fenced.join(", ")
         )
     })

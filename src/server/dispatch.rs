@@ -200,7 +200,8 @@ impl<S: Service> Dispatch<S> {
 
         let api = R::NAME;
         let user = self.access.name();
-        warn!(peer = %self.peer, user, api, "call refused, the user lacks the role {role}");
+        warn!(peer = %self.peer, user, api, "request denied: the user does not have the role \
+                                             {role}");
         let message = format!("{api} needs the role {role}, which user {user:?} does not have");
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         Ok(Some(R::Response::refused(code, Some(message.into()))))
@@ -227,7 +228,7 @@ impl<S: Service> Dispatch<S> {
         let answering = async move {
             let response = timeout(limit, work).await.unwrap_or_else(|_| {
                 let message = format!(
-                    "no answer within {}; the outcome of the request is unknown",
+                    "no response within {}; the outcome of the request is unknown",
                     humantime::format_duration(limit)
                 );
                 refuse(ErrorCode::REQUEST_TIMED_OUT, message)
@@ -248,10 +249,10 @@ impl<S: Service> Dispatch<S> {
             };
             encode(&response)
                 .or_else(|error| {
-                    error!(peer = %peer, api = R::NAME, error = %error, "answer cannot be written");
+                    error!(peer = %peer, api = R::NAME, error = %error, "cannot encode the response");
                     encode(&refuse(
                         ErrorCode::UNKNOWN_SERVER_ERROR,
-                        format!("the answer cannot be written: {error}"),
+                        format!("cannot encode the response: {error}"),
                     ))
                 })
                 .ok()

@@ -84,7 +84,7 @@ impl MirrorService {
         }
         if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_obstacle) {
             let message = format!(
-                "the switch is refused, and nothing was changed: {}",
+                "the switch is blocked, and nothing was changed: {}",
                 obstacle.in_one_line()
             );
             return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
@@ -164,7 +164,7 @@ impl MirrorService {
 
         // An outdated view can still have the result of an earlier stop, with a lower loss.
         if !self.states.read_to_end(READ_TIMEOUT).await {
-            let message = "the process has not read the newest records of the state topic yet";
+            let message = "the process has not read the latest records of the state topic yet";
             return Err(CallError::new(
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
                 message,

@@ -41,8 +41,9 @@ impl MirrorService {
         if !request.dry_run {
             if let Some(blocker) = report.blockers.first() {
                 let fact = blocker.text.lines().next().unwrap_or_default();
-                let message =
-                    format!("nothing was finished: {fact}; repeat the command to see the remedy");
+                let message = format!(
+                    "nothing was finished: {fact}; run the command again to see what to do"
+                );
                 return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
             }
             if !self

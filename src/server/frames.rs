@@ -18,7 +18,7 @@ const RESERVED_BYTES: usize = 16 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadEnd {
     /// The stream ended or broke.
-    #[error("the peer is gone")]
+    #[error("the peer has disconnected")]
     Gone,
     /// The bytes are no frame.
     #[error(transparent)]
@@ -177,7 +177,7 @@ mod tests {
                 [&b"abc"[..], b"", b"0123456789"],
                 "pieces of {step}"
             );
-            assert_eq!(end, "the peer is gone");
+            assert_eq!(end, "the peer has disconnected");
         }
     }
 
@@ -188,10 +188,7 @@ mod tests {
                 &b"\0\0\0\x01a\0\0\0\x0b"[..],
                 "the peer announced a frame of 11 bytes, at most 10 are taken",
             ),
-            (
-                b"\0\0\0\x01a\xff\xff\xff\xfe",
-                "a frame length of -2 is no length",
-            ),
+            (b"\0\0\0\x01a\xff\xff\xff\xfe", "invalid frame length -2"),
         ] {
             assert_eq!(read(bytes, 3).await, (vec![b"a".to_vec()], end.to_owned()));
         }

@@ -99,7 +99,7 @@ impl Login {
     pub(super) async fn step(&mut self, frame: Bytes) -> Result<LoginAction, ConnectionError> {
         self.requests = self.requests.saturating_add(1);
         if self.requests > MOST_REQUESTS {
-            return Err(ConnectionError::Login("it takes too many requests"));
+            return Err(ConnectionError::Login("the exchange has too many requests"));
         }
 
         let mut reader = Reader::new(frame);
@@ -162,7 +162,7 @@ impl Login {
         message: &[u8],
     ) -> Result<LoginAction, ConnectionError> {
         match std::mem::replace(&mut self.state, State::Mechanism) {
-            State::Mechanism => Err(ConnectionError::Login("it begins without a mechanism")),
+            State::Mechanism => Err(ConnectionError::Login("no SASL mechanism was selected")),
             State::Plain => self.plain(header, message).await,
             State::Scram => self.challenge(header, message).await,
             State::Proof {
@@ -272,10 +272,10 @@ fn challenge_response(
 fn refuse(header: &RequestHeader) -> Result<LoginAction, ConnectionError> {
     let response = SaslAuthenticateResponse {
         error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
-        error_message: Some("the login failed".into()),
+        error_message: Some("authentication failed".into()),
         ..SaslAuthenticateResponse::default()
     };
-    let error = ConnectionError::Login("the user name or the password is wrong");
+    let error = ConnectionError::Login("invalid username or password");
     Ok(LoginAction::Refuse(encode(header, &response)?, error))
 }
 

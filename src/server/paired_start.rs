@@ -62,7 +62,10 @@ impl MirrorService {
             Err(TurnError::Unavailable(cause)) => return Err(cause.into()),
             Err(unread @ TurnError::Unread) => Err(CallError::new(
                 ErrorCode::INVALID_REQUEST,
-                format!("{unread}. Repeat the command then, or remove pair from the file first"),
+                format!(
+                    "{unread}. Try again once that is fixed, or remove the pair setting from the \
+                     configuration file first"
+                ),
             )),
         };
 

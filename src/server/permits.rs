@@ -67,7 +67,7 @@ impl MirrorService {
         self.states.set_each_note(mirror, notes.collect()).await?;
 
         for permit in &request.permits {
-            info!(%mirror, topic = ?permit.topic_name, "an operator has permitted the repair");
+            info!(%mirror, topic = ?permit.topic_name, "an operator has approved the repair");
         }
         Ok(())
     }

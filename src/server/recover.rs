@@ -40,7 +40,7 @@ impl MirrorService {
             && !self.states.coordinates(&mirror)
             && !self.states.read_to_end(READ_TIMEOUT).await
         {
-            let message = "this process cannot read the newest records of the state topic";
+            let message = "this process cannot read the latest records of the state topic";
             return Err(CallError::new(
                 ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 message,

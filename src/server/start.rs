@@ -169,8 +169,8 @@ impl MirrorService {
         {
             let Listing::Topics(listed) = listing.await else {
                 let message = format!(
-                    "topic {first} is new to mirror {mirror}, and the source does not list its \
-                     topics now; nothing was started; repeat the command when the source answers"
+                    "topic {first} is new to mirror {mirror}, and the source is not listing its \
+                     topics; nothing was started; try again when the source is reachable"
                 );
                 return Err(CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message));
             };
@@ -190,11 +190,11 @@ impl MirrorService {
                  file; add it there first"
             )),
             Some(TopicSelection::NeverMirrored) => Some(format!(
-                "topic {topic} is an internal topic, a rescue topic or the topic of a drill, \
-                 which no mirror.topics can select; leave it out"
+                "topic {topic} is an internal topic, a rescue topic or a drill topic, which \
+                 mirror.topics cannot select; leave it out"
             )),
             Some(TopicSelection::CopyOfDestination) => Some(format!(
-                "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it \
+                "topic {topic} would be a copy of a copy: the source of mirror {mirror} mirrors it \
                  from the destination; use the original there"
             )),
             Some(TopicSelection::Finished) => Some(Finished::REFUSAL.to_owned()),

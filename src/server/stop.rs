@@ -33,8 +33,8 @@ type StoppedTopics = Vec<(Arc<str>, Option<Addition>)>;
 
 fn destination_unlisted(destination: &str) -> CallError {
     let message = format!(
-        "{destination} does not list its topics, so the failover may have left some of them out; \
-         repeat the command"
+        "{destination} did not list its topics, so the failover may have missed some of them; run \
+         the command again"
     );
     CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message)
 }
@@ -52,7 +52,7 @@ impl MirrorService {
         if !request.dry_run
             && let Some(reason) = self.states.late_appender()
         {
-            warn!(%mirror, reason, "the stop goes on; start no producer yet");
+            warn!(%mirror, reason, "the stop is still in progress; do not start producers yet");
         }
 
         let named: BTreeSet<Arc<str>> = request
@@ -118,8 +118,8 @@ impl MirrorService {
             Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
                 %mirror,
                 missing_offsets = %"unknown",
-                "the source did not list its topics, so the stop leaves out topics that are newer \
-                 than the last listing"
+                "the source did not list its topics, so topics created since the last metadata \
+                 refresh are not included in the stop"
             ),
             Listing::Unknown | Listing::Gone => {}
         }
@@ -191,8 +191,8 @@ impl MirrorService {
                     %mirror,
                     %topic,
                     missing_offsets = %"unknown",
-                    "stopping a topic that is paused or being recreated; the copy lacks the new \
-                     partitions of the source"
+                    "stopping a topic that is paused or being recreated; the destination is \
+                     missing the source's new partitions"
                 );
             }
             additions.push((Arc::clone(topic), addition));

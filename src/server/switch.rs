@@ -33,7 +33,8 @@ impl MirrorService {
 
         self.check_mirror_exists(&mirror)?;
         if options.timeout.is_zero() || !request.topics.is_empty() || !request.patterns.is_empty() {
-            let message = "a switch needs a time limit, and has its topics in its own field";
+            let message =
+                "a switch request needs a timeout, and must list its topics in the switch field";
             return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
         }
 
@@ -191,7 +192,7 @@ async fn check_turn(
         return Ok(already_switched);
     };
     let message = format!(
-        "{} is active for topic {topic}, but its copy to {} has not begun. To see why, run: \
+        "{} is active for topic {topic}, but mirroring to {} has not started. To see why, run: \
          truemirror status",
         pairing.names.source, pairing.names.destination
     );

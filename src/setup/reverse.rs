@@ -40,14 +40,14 @@ const FILL_IN: [FillIn; 3] = [
     FillIn {
         table: "destination",
         key: "broker_id",
-        comment: "# broker_id = 1     # FILL IN: node.id of the broker beside this process, if \
-                  there is one",
+        comment: "# broker_id = 1     # FILL IN: node.id of the broker on this host, if there is \
+                  one",
     },
     FillIn {
         table: "listener",
         key: "advertised",
         comment: "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address \
-                  of this host that the others reach",
+                  at which the others reach this host",
     },
     FillIn {
         table: "group",
@@ -61,25 +61,27 @@ const FILL_IN: [FillIn; 3] = [
 const NOTES: [(&str, &str); 4] = [
     (
         "destination.security",
-        "# CHECK: this login came from the old source. It now needs the rights of a destination \
-         (docs/reference/permissions.md).\n# Copy the files that it names to this host.",
+        "# CHECK: these credentials came from the old source. They now need destination \
+         permissions (docs/reference/permissions.md).\n\
+         # Copy the files that they refer to onto this host.",
     ),
     (
         "mirror.source.security",
-        "# CHECK: this login came from the old destination. Copy the files that it names to this \
-         host.",
+        "# CHECK: these credentials came from the old destination. Copy the files that they refer \
+         to onto this host.",
     ),
     (
         "mirror.topics",
-        "# CHECK: include must match every topic that you stopped. New records of other topics \
-         never go back.",
+        "# CHECK: include must match every topic that you stopped. Other topics are not mirrored \
+         back.",
     ),
     (
         "mirror.policy",
-        "# A topic here continues if the source has all of its records, as after a \
-         switch. \"recreate\" DELETES each other topic,\n# and copies it from the beginning. \
-         Records that only this cluster has go to a topic NAME.diverged.TIME first.\n# truemirror \
-         plan shows which topics continue. \"truncate\" removes only these records \
+        "# An existing topic is reused if the source has all of its records, as after a switch. \
+         \"recreate\" DELETES any other topic\n\
+         # and mirrors it from scratch. Records that exist only on this cluster are first saved to \
+         a topic NAME.diverged.TIME.\n\
+         # truemirror plan shows which topics are reused. \"truncate\" removes only these records \
          (docs/reference/divergence.md).",
     ),
 ];
@@ -97,8 +99,8 @@ pub fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<String, Reverse
     let (config, tables) = Config::load_tables(&args.config.config, site)?;
     let mirror = only(&config, args.mirror.as_deref())?;
     if !mirror.topics.filter.prefix.is_empty() {
-        let message = "a mirror with a prefix has no way back, because its copies have other \
-                       names than their originals"
+        let message = "a mirror with a prefix cannot be reversed, because its topics have \
+                       different names on the two clusters"
             .to_owned();
         let fault = ConfigError {
             file: args.config.config.display().to_string(),
@@ -155,17 +157,20 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
 /// The comment at the top, with the keys that the table `forth` of mirror `name` still needs.
 fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> String {
     let mut out = format!(
-        "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the \
-         old source.\n# Look at the lines with FILL IN and CHECK. Then run truemirror check with \
-         this file: it says what is missing.\n# Both mirrors run all the time. When either has \
-         stopped a topic, the other continues it.\n"
+        "# The reverse mirror of {name}. Run truemirror with this file near the brokers of the old \
+         source.\n\
+         # Review the lines marked FILL IN and CHECK. Then run truemirror check with this file to \
+         see what is missing.\n\
+         # Keep both mirrors running. When one of them stops a topic, the other starts mirroring \
+         it back.\n"
     );
 
     if forth.get("pair").and_then(Value::as_str).is_none() {
         out.push_str(&format!(
-            "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. \
-             Without it only the first copy back begins\n# by itself, and each later one needs: \
-             truemirror start --mirror {back} --all\n"
+            "# CHECK: the [[mirror]] section of {name} also needs the line pair = \"{back}\". \
+             Without it, reverse mirroring starts\n\
+             # automatically only the first time, and after that needs: truemirror start --mirror \
+             {back} --all\n"
         ));
     }
 
@@ -175,9 +180,9 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
     if on_divergence.is_none_or(|policy| policy.as_str() == Some("fail")) {
         out.push_str(&format!(
             "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{suggested_policy}\" and \
-             fence_standby = true. Without them only this\n# direction recovers from a failover. \
-             Then grant the rights of: truemirror check --grants --for \
-             drill,failback,switch,replay\n"
+             fence_standby = true. Without them, only this\n\
+             # direction recovers from a failover. Then grant the permissions from: truemirror \
+             check --grants --for drill,failback,switch,replay\n"
         ));
     }
     out
@@ -194,8 +199,9 @@ fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String 
     move_ports(&mut tables);
     let text = written(&tables, &mirror, &MARKS);
     format!(
-        "# The way back of mirror {name}, whose copies began late. Run it beside the old source \
-         after the stop of {name}.\n{text}"
+        "# The reverse mirror of {name}, which skipped older records. Run it near the old source \
+         after you have stopped {name}.\n\
+         {text}"
     )
 }
 

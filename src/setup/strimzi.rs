@@ -41,7 +41,7 @@ pub enum StrimziError {
     #[error(transparent)]
     Mirror(#[from] UnknownMirror),
     /// The destination does not show the state topic or the configs of a topic.
-    #[error("cannot read the configs of the copies: {0}")]
+    #[error("cannot read the configs of the mirrored topics: {0}")]
     Destination(String),
 }
 

@@ -94,8 +94,8 @@ async fn read_beginning(context: &MirrorContext, selector: &TopicSelector) -> Op
     if !missing.is_empty() {
         warn!(
             %mirror, topics = ?missing,
-            "the source does not say where these topics end, so mirror.topics.start leaves out \
-             none of their records"
+            "the source did not report the end offsets of these topics, so mirror.topics.start \
+             skips none of their records"
         );
     }
     Some(beginning)
@@ -163,7 +163,7 @@ async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
             if is_new && !offsets.is_empty() {
                 warn!(
                     %mirror, %topic, ?offsets,
-                    "the copy begins at these offsets and never gets older records \
+                    "mirroring starts at these offsets and skips older records \
                      (mirror.topics.start)"
                 );
             }

@@ -45,24 +45,24 @@ static HASHING: Semaphore = Semaphore::const_new(2);
 #[derive(Debug, thiserror::Error)]
 enum SetupError {
     #[error(
-        "the brokers log in to each other with {mechanism} (listener {listener}), and truemirror \
-         can check only PLAIN and SCRAM: set on_divergence = \"recreate\" in place of \
-         \"truncate\", and method = \"append\" in place of \"takeover\""
+        "the brokers authenticate to each other with {mechanism} (listener {listener}), but \
+         truemirror supports only PLAIN and SCRAM there: set on_divergence = \"recreate\" instead \
+         of \"truncate\", and method = \"append\" instead of \"takeover\""
     )]
     UnsupportedMechanism {
         listener: Arc<str>,
         mechanism: Arc<str>,
     },
     #[error(
-        "the brokers log in to each other (listener {listener}): add the table \
-         [destination.takeover.sasl] with their user and password"
+        "the brokers use inter-broker authentication (listener {listener}): add \
+         [destination.takeover.sasl] with their username and password"
     )]
     NoLogin { listener: Arc<str> },
     #[error("[destination.takeover.sasl]: {}", chain(&**.0))]
     BadLogin(BoxedError),
     #[error(
-        "the brokers use TLS among themselves (listener {listener}): add the table \
-         [destination.takeover.tls] with a certificate that they trust"
+        "the brokers use inter-broker TLS (listener {listener}): add [destination.takeover.tls] \
+         with a certificate that they trust"
     )]
     NoTls { listener: Arc<str> },
     #[error("[destination.takeover.tls]: {0}")]
@@ -169,7 +169,7 @@ impl Admission {
             && !timeout(LIMIT, login.run(&mut peer)).await??
         {
             sleep(REFUSAL_PAUSE).await;
-            let message = "the brokers log in with another user or password: correct \
+            let message = "the brokers authenticate with a different username or password: correct \
                            [destination.takeover.sasl]";
             return Err(self.refuse(message.to_owned()));
         }

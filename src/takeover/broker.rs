@@ -201,9 +201,9 @@ fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
         ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Passing(format!(
             "the controllers have not registered broker {id}: {code}"
         )),
-        code => {
-            TakeoverError::Refused(format!("the controllers refuse BrokerRegistration: {code}"))
-        }
+        code => TakeoverError::Refused(format!(
+            "the controllers rejected BrokerRegistration: {code}"
+        )),
     }
 }
 
@@ -217,7 +217,7 @@ impl Broker {
     /// Fails unless the controllers surely take us for alive.
     pub(super) fn check_alive(&self) -> Result<(), TakeoverError> {
         if !is_alive(&self.heartbeats) {
-            let message = "the controllers do not answer heartbeats";
+            let message = "the controllers are not responding to heartbeats";
             return Err(TakeoverError::Passing(message.to_owned()));
         }
         Ok(())

@@ -15,7 +15,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
 
-const CONTEXT: &str = "the destination does not say how its brokers are set up";
+const CONTEXT: &str = "cannot read the destination's broker configuration";
 
 /// No topic can have this name, so only a right on all topics covers it.
 const ALL_TOPICS: &str = "*";

@@ -33,7 +33,7 @@ impl Controllers {
     /// The error for a request that our principal may not send.
     pub(super) fn denied(&self, request: &str) -> TakeoverError {
         TakeoverError::Refused(format!(
-            "the controllers refuse {request}: grant ClusterAction on the cluster to the user of \
+            "the controllers denied {request}: grant ClusterAction on the cluster to the user of \
              [destination.takeover.security]: {}",
             self.tools.grant(&["ClusterAction"], &["--cluster"])
         ))
@@ -78,8 +78,8 @@ impl Controllers {
         }
 
         Err(TakeoverError::Passing(format!(
-            "no controller in destination.takeover.controllers answers {}: {last_error}; check \
-             these addresses and [destination.takeover.security]",
+            "no controller in destination.takeover.controllers responded to {}: {last_error}; \
+             check these addresses and [destination.takeover.security]",
             R::NAME
         )))
     }

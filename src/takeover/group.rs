@@ -95,7 +95,7 @@ impl Cohort<'_> {
                 Ok(true) => break,
                 Ok(false) => {}
                 Err(error) if self.has_running_task() => {
-                    warn!(%error, "takeover given up: truemirror gives the partitions back");
+                    warn!(%error, "takeover aborted: truemirror is handing the partitions back");
                     self.give_up(&error);
                 }
                 Err(error) => debug!(%error, "the partitions cannot be given back yet"),
@@ -534,8 +534,7 @@ impl Cohort<'_> {
                     }
                     FollowOutcome::Moved => {
                         let error = TakeoverError::Passing(format!(
-                            "somebody writes to partition {} behind offset {}: stop the program \
-                             that writes there",
+                            "a producer is writing to partition {} after offset {}: stop it",
                             log.partition, log.end
                         ));
                         let key = LogKey {

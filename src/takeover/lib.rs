@@ -557,7 +557,7 @@ impl Takeover {
             return Err(TakeoverError::Passing(format!("{partition} has no leader")));
         };
 
-        let context = format!("cannot ask for the ends of {partition}");
+        let context = format!("cannot read the end offsets of {partition}");
         let kinds = [LogStart, LogEnd, HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Control, self.timeout, kinds);
         let ends = ends.one_at(leader, (partition.clone(), leader_epoch)).await;

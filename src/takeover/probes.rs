@@ -60,7 +60,9 @@ pub async fn probe_brokers(cluster: &Cluster, timeout: Duration) -> Support {
     let listener = cluster_info.listener;
     match listener.mechanism {
         Some(mechanism) if supported_mechanism(&mechanism).is_none() => Support::Impossible {
-            cause: format!("the brokers log in to each other with {mechanism}, not PLAIN or SCRAM"),
+            cause: format!(
+                "the brokers authenticate to each other with {mechanism}, not PLAIN or SCRAM"
+            ),
         },
         mechanism => Support::Possible(BrokerSecurity {
             has_tls: listener.has_tls,

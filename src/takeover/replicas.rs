@@ -66,7 +66,7 @@ impl Replicas<'_> {
         message: Option<Arc<str>>,
     ) -> Result<(), TakeoverError> {
         let refusal = Refusal { code, message };
-        let message = format!("the destination refuses {}: {refusal}", R::NAME);
+        let message = format!("the destination rejected {}: {refusal}", R::NAME);
         match code {
             ErrorCode::NONE => Ok(()),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
@@ -99,7 +99,8 @@ impl Replicas<'_> {
             .map_err(|error| TakeoverError::retriable("cannot reach the destination", &error))?;
 
         let response = connection.call(request, self.timeout).await;
-        response.map_err(|error| TakeoverError::retriable("the destination did not answer", &error))
+        response
+            .map_err(|error| TakeoverError::retriable("the destination did not respond", &error))
     }
 
     /// Gives each partition these replicas; `None` cancels a reassignment. Returns the partitions

@@ -114,8 +114,8 @@ impl Takeover {
             let checked = match tierings.of(&partition.topic) {
                 Err(error) => Err(error),
                 Ok(tiering) if tiering != Tiering::Off => Err(TakeoverError::Refused(format!(
-                    "{partition} has tiered storage at the destination, and truemirror leads no \
-                     such partition: set method = \"append\""
+                    "{partition} uses tiered storage on the destination, which a takeover does not \
+                     support: set method = \"append\""
                 ))),
                 Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Passing(format!(
                     "a takeover has at most {TAKEOVER_PARTITIONS} partitions"
@@ -216,7 +216,14 @@ mod tests {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         for (is_permitted, id, replicas, isr, leader, words) in [
             (true, 1, &[1, 2][..], &[2, 1][..], Some(2), ""),
-            (false, 1, &[1, 2], &[1, 2], Some(2), "may not write"),
+            (
+                false,
+                1,
+                &[1, 2],
+                &[1, 2],
+                Some(2),
+                "no longer allowed to write",
+            ),
             (true, 7, &[1, 2], &[1, 2], Some(2), "does not list"),
             (true, 1, &[1, 2], &[2], Some(2), "broker 1 is not in sync"),
             (true, 1, &[1, 2], &[1, 2], None, "no leader"),

@@ -195,7 +195,7 @@ impl TakenPartition {
 
         (elapsed > CUT_LIMIT).then(|| {
             Err(TakeoverError::Passing(format!(
-                "the brokers have not cut their logs within {CUT_LIMIT:?}"
+                "the brokers did not truncate their logs within {CUT_LIMIT:?}"
             )))
         })
     }

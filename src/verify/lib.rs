@@ -357,7 +357,7 @@ async fn compacted_topics(
         for names in topics.chunks(CONFIGS_AT_ONCE) {
             if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
                 notes.push(format!(
-                    "the {} does not show the configs of {} topics ({error}); truemirror treats \
+                    "the {} did not return the configs of {} topics ({error}); truemirror treats \
                      them as not compacted, unless the other side shows that they are",
                     cluster.side(),
                     names.len()

@@ -193,7 +193,7 @@ impl PartitionCheck {
         report.notes.extend(self.switch_note());
         if restarts > 0 {
             report.notes.push(
-                "the comparison began again, because the first offsets were removed meanwhile"
+                "the comparison restarted, because the oldest offsets were deleted in the meantime"
                     .to_owned(),
             );
         }
@@ -204,7 +204,7 @@ impl PartitionCheck {
             .saturating_sub(self.source_ends.last_stable);
         if undecided > 0 {
             report.notes.push(format!(
-                "the source has {undecided} offsets from its last stable offset on, where a \
+                "the source has {undecided} offsets after its last stable offset, where a \
                  transaction is open"
             ));
         }

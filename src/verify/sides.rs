@@ -44,7 +44,7 @@ impl Unread {
 /// Why the ends of a log, or its compaction, are unknown.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SideError {
-    #[error("no answer")]
+    #[error("no response")]
     NoResponse,
     #[error("{side}: {}", chain(.error))]
     Ends { side: Side, error: EndsError },

@@ -64,7 +64,7 @@ impl Probes {
                 (Err(error), _) | (_, Err(error)) => {
                     return report
                         .notes
-                        .push(format!("look-ups by time were not compared: {error}"));
+                        .push(format!("timestamp lookups were not compared: {error}"));
                 }
                 (Ok(Some(source)), Ok(None)) if source.offset <= offset => {
                     report.outcome = Outcome::Different(not_found(timestamp, source.offset));
@@ -74,9 +74,9 @@ impl Probes {
                     if copy.offset < source.offset && report.filled_offsets > 0 =>
                 {
                     note = Some(format!(
-                        "a look-up of the time {timestamp} gives offset {} at the copy and {} at \
-                         the source, because control records have the time of the copy; a group \
-                         that is reset by time reads more records",
+                        "a lookup of timestamp {timestamp} returns offset {} on the destination \
+                         and {} on the source, because control records carry the time of \
+                         mirroring; a group that is reset by time reads more records",
                         copy.offset, source.offset
                     ));
                 }
@@ -91,10 +91,10 @@ fn not_found(time: i64, offset: i64) -> Difference {
     Difference {
         offset: Some(offset),
         reason: format!(
-            "the records are equal, but a look-up of the time {time} finds no offset at the copy, \
-             so a group that is reset to this time skips to the end. Removed fillers with the \
-             time of the copy are still in a segment. Reset groups by offset until retention has \
-             deleted this segment, or mirror the topic again: \
+            "the records are equal, but a lookup of timestamp {time} finds no offset on the \
+             destination, so a group that is reset to this time skips to the end. A segment still \
+             contains deleted fillers with newer timestamps. Reset groups by offset until \
+             retention has deleted this segment, or mirror the topic again: \
              docs/runbook/failed.md#mirror-a-topic-again"
         ),
         ..Difference::default()

@@ -18,7 +18,7 @@ WIDTH = 50
 # The names of the profile `names`.
 NAMES = 10_000
 
-RESTING = "partition is paused or stopped, truemirror copies nothing into it"
+RESTING = "partition is paused or stopped"
 
 
 def table(runs, cases):

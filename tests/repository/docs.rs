@@ -504,8 +504,10 @@ fn every_reason_is_one_that_the_program_gives() {
         .map(|text| format!("docs/reference/reasons.md: {text:?} is never said"))
         .collect();
     let codes: BTreeSet<_> = Code::ALL.iter().map(|code| code.name()).collect();
-    assert_eq!(lines("#### ").collect::<BTreeSet<_>>(), codes);
-    assert_eq!(lines("- Remedy: ").count(), codes.len());
+    // A message of `status` prints its own instructions, so it has only a row.
+    let in_table = lines("| `").filter_map(|row| row.split('`').next());
+    assert_eq!(BTreeSet::from_iter(lines("#### ").chain(in_table)), codes);
+    assert_eq!(lines("- Remedy: ").count(), lines("#### ").count());
     // The tests of the type `Reason` use codes as examples.
     sources.retain(|name| !name.contains("domain/reasons/"));
     let givers: String = sources.iter().map(|name| read(name)).collect();
@@ -517,7 +519,7 @@ fn every_reason_is_one_that_the_program_gives() {
     }
     let slow = runbook
         .iter()
-        .filter(|(heading, _)| heading == "A copy is slow");
+        .filter(|(heading, _)| heading == "Mirroring is slow");
     let mut slow: Vec<&str> = slow.flat_map(|(_, cells)| code_spans(&cells[0])).collect();
     assert!(slow.len() > 4, "{slow:?}");
     slow.retain(|reason| !said.contains(reason));

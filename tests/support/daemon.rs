@@ -200,7 +200,7 @@ impl Daemon {
     /// still for seconds, as those of a busy machine do.
     pub fn warnings(&self) -> Vec<String> {
         const WITH_REASON: [&str; 3] = [
-            "cannot take part in the group",
+            "cannot join the group",
             "the outcome of a state change is unknown",
             "were not released in time",
         ];

@@ -102,7 +102,7 @@ impl Canary {
             if Instant::now() >= deadline {
                 let side = cluster.side();
                 return Err(StepError(format!(
-                    "the {side} still shows topic {topic}, which was deleted"
+                    "the {side} still lists the deleted topic {topic}"
                 )));
             }
 
@@ -141,7 +141,7 @@ impl Canary {
             let side = cluster.side();
             let topic = &self.name;
             let id = topic_id(cluster, topic).await?;
-            id.ok_or_else(|| StepError(format!("the {side} does not show topic {topic}")))
+            id.ok_or_else(|| StepError(format!("the {side} does not list topic {topic}")))
         })
         .await
     }
@@ -167,7 +167,9 @@ impl Canary {
                 cluster.request_refresh();
                 let side = cluster.side();
                 let topic = &self.name;
-                StepError(format!("the {side} does not say where topic {topic} ends"))
+                StepError(format!(
+                    "the {side} did not report the end offset of topic {topic}"
+                ))
             })
         })
         .await
@@ -187,7 +189,10 @@ impl Canary {
             let response = commit_offsets(&connection, &self.name, &offsets, limit).await?;
             match response.into_iter().find(|(_, code)| !code.is_none()) {
                 None => Ok(()),
-                Some((_, code)) => Err(StepError(format!("commit of group {}: {code}", self.name))),
+                Some((_, code)) => Err(StepError(format!(
+                    "offset commit for group {}: {code}",
+                    self.name
+                ))),
             }
         })
         .await
@@ -204,7 +209,11 @@ impl Canary {
 
             let side = cluster.side();
             let group = &self.name;
-            offset.ok_or_else(|| StepError(format!("group {group} has no offset at the {side}")))
+            offset.ok_or_else(|| {
+                StepError(format!(
+                    "group {group} has no committed offset on the {side}"
+                ))
+            })
         })
         .await
     }
@@ -250,7 +259,8 @@ impl Writer {
     /// all in-sync replicas have them.
     pub(super) async fn write(&mut self, count: i64) -> Result<i64, StepError> {
         let written = timeout(CHANGE_TIMEOUT, self.try_to_write(count)).await;
-        written.unwrap_or_else(|_| Err(StepError("the cluster takes no records".to_owned())))
+        written
+            .unwrap_or_else(|_| Err(StepError("the cluster is not accepting records".to_owned())))
     }
 
     async fn try_to_write(&mut self, count: i64) -> Result<i64, StepError> {
@@ -322,8 +332,7 @@ fn refused(cluster: &Cluster, error: &AdminError, operation: &str) -> StepError 
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             StepError(format!(
                 "{message}; a drill needs {operation} on topics with the prefix truemirror-drill- \
-                 at the {}; this prints all rights of a drill: truemirror check --grants --for \
-                 drill",
+                 on the {}. To print all required ACLs, run: truemirror check --grants --for drill",
                 cluster.side()
             ))
         }

@@ -91,15 +91,15 @@ impl fmt::Display for DrillReport {
         match self.rpo {
             Some(Loss { records, seconds }) => writeln!(
                 f,
-                "RPO  {seconds:.2} s, {records} records: the recovery point, which is the largest \
-                 lag under writes"
+                "RPO  {seconds:.2} s, {records} records (recovery point: the highest lag while \
+                 producing)"
             )?,
             None => writeln!(f, "RPO  unknown")?,
         }
         match self.rto_seconds {
             Some(seconds) => writeln!(
                 f,
-                "RTO  {seconds:.2} s: the recovery time, from the failover to the first write"
+                "RTO  {seconds:.2} s (recovery time: from the failover to the first write)"
             )?,
             None => writeln!(f, "RTO  unknown")?,
         }

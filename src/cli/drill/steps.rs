@@ -72,7 +72,7 @@ pub(super) async fn fail_over(
 
     let work = async {
         let (end, loss) = measure_loss(canary).await?;
-        Ok(((end, loss), format!("{end} records in all")))
+        Ok(((end, loss), format!("{end} records in total")))
     };
     let (source_end, loss) = step(report, "write to the source", work).await?;
     report.rpo = Some(loss);
@@ -100,9 +100,11 @@ async fn step<T>(
     work: impl Future<Output = StepResult<T>>,
 ) -> Result<T, StepError> {
     let started_at = Instant::now();
-    let result = timeout(STEP_TIMEOUT, work)
-        .await
-        .unwrap_or_else(|_| Err(StepError(format!("not done within {STEP_TIMEOUT:?}"))));
+    let result = timeout(STEP_TIMEOUT, work).await.unwrap_or_else(|_| {
+        Err(StepError(format!(
+            "did not complete within {STEP_TIMEOUT:?}"
+        )))
+    });
 
     let outcome = match &result {
         Ok((_, text)) => Ok(text.clone()),
@@ -205,7 +207,7 @@ async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> Ste
         |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
     if let Some(other) = records.iter().find(|record| !has_own_offset(record)) {
         return Err(StepError(format!(
-            "offset {} has another record than at the source",
+            "the record at offset {} differs from the source",
             other.offset
         )));
     }
@@ -217,14 +219,14 @@ async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> Ste
     let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
     if count != expected {
         return Err(StepError(format!(
-            "the group reads {count} records, not {expected}"
+            "the group consumed {count} records instead of {expected}"
         )));
     }
 
     if canary.copies_groups {
         canary.commit(&canary.destination, copy_end).await?;
     }
-    Ok(((), format!("{count} records from offset {from} on")))
+    Ok(((), format!("{count} records, starting at offset {from}")))
 }
 
 /// Waits until the partition has this state and the copy this many records.

@@ -37,7 +37,9 @@ impl Bursts {
             for (line, count) in self.take_counts() {
                 info!(
                     line,
-                    count, "further topics or partitions had this line; the level debug shows each"
+                    count,
+                    "this message was repeated for more topics or partitions; use the debug level \
+                     to see all of them"
                 );
             }
         }

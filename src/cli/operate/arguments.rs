@@ -80,7 +80,7 @@ pub struct DescribeFlags {
     /// Print a JSON array instead of a table
     #[arg(long)]
     pub json: bool,
-    /// Also show the configs that a switch or failover sets back
+    /// Also show the configs that a switch or failover restores
     #[arg(long, short)]
     pub verbose: bool,
 }
@@ -94,7 +94,7 @@ pub struct StartArgs {
     pub mirror: MirrorArgs,
     #[command(flatten)]
     pub change: ChangeFlags,
-    /// Always refused: exclude topics with mirror.topics.exclude in the configuration
+    /// Not supported: exclude topics with mirror.topics.exclude in the configuration
     #[arg(
         long,
         hide = true,
@@ -140,17 +140,18 @@ pub struct ResumeArgs {
 }
 
 const STOP_TIMEOUT_HELP: &str =
-    "Time limit for an answer, and for --wait [default: 35s for an answer, 4m for --wait]";
+    "Timeout for a response, and for --wait [default: 35s for a response, 4m for --wait]";
 
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
-    /// Change nothing and exit with 3 if a failover now would lose more records, or if the number
-    /// is unknown; 0 also refuses open transactions. With --wait, so many records may stay behind
+    /// Change nothing and exit with 3 if a failover would lose more records than this, or an
+    /// unknown number; 0 also rules out open transactions. With --wait, this many records may be
+    /// left behind
     #[arg(long, value_name = "RECORDS")]
     pub max_loss: Option<u64>,
-    /// Change nothing and exit with 3 if a failover now would lose records of a longer time, or if
-    /// the time is unknown
+    /// Change nothing and exit with 3 if a failover would lose records older than this, or if their
+    /// age is unknown
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub max_lag: Option<Duration>,
 }
@@ -187,17 +188,18 @@ pub struct StopFlags {
     /// consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
-    /// End with the result when the topics are writable, or with 1 after --timeout; --to implies it
+    /// Wait until the topics are writable and show the result, or exit with 1 after --timeout;
+    /// implied by --to
     #[arg(long, conflicts_with = "dry_run")]
     pub wait: bool,
     /// The time limit of `--wait`, if it is not that of `--timeout`.
     #[arg(skip)]
     pub wait_limit: Option<Duration>,
-    /// Do not wait for the other cluster: its records that are not copied yet stay there. Also ends
-    /// the wait of a running failover
+    /// Do not wait for the other cluster, and leave its unmirrored records behind. Also applies to
+    /// a failover that is in progress
     #[arg(long, conflicts_with = "dry_run")]
     pub abandon_source: bool,
-    /// Print the result as JSON, with the end of each copy; implies --wait
+    /// Print the result as JSON, with the end offset of each partition; implies --wait
     #[arg(long, conflicts_with = "dry_run")]
     pub json: bool,
     #[command(flatten)]
@@ -205,7 +207,7 @@ pub struct StopFlags {
 }
 
 const SWITCH_TIMEOUT_HELP: &str =
-    "Give the switch up if the copy is not complete after this time; mirroring then goes on";
+    "Abort the switch if the standby has not caught up within this time; mirroring then continues";
 
 /// Arguments of `switch`.
 #[derive(Debug, Args)]
@@ -226,25 +228,25 @@ pub struct SwitchArgs {
 pub struct SwitchFlags {
     #[command(flatten)]
     pub topics: TopicArgs,
-    /// Only check, and name the producers and groups that still run
+    /// Only check, and list the producers and consumer groups that are still running
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Deny writes at the active cluster by ACL, instead of waiting until its producers have ended
+    /// Deny writes on the active cluster with an ACL, instead of waiting for its producers to stop
     #[arg(long)]
     pub fence: bool,
     /// Raise the leader epochs above those of the other cluster, for consumers that keep
     /// running
     #[arg(long)]
     pub raise_epochs: bool,
-    /// Switch although applications lack their ACLs or SCRAM users at the standby
+    /// Switch even if applications are missing ACLs or SCRAM users on the standby
     #[arg(long)]
     pub ignore_rights: bool,
 }
 
-const FINISH_TIMEOUT_HELP: &str = "Time limit for an answer, and for both sites to complete";
+const FINISH_TIMEOUT_HELP: &str = "Timeout for a response, and for both sites to complete";
 
 /// Arguments of `finish`.
 #[derive(Debug, Args)]
@@ -298,7 +300,7 @@ pub struct DeleteArgs {
 pub struct MirrorArgs {
     #[command(flatten)]
     pub server: ServerArgs,
-    /// Name of the mirror, if there is a choice
+    /// Name of the mirror, if there is more than one
     // An unset variable of a script must not select the only mirror.
     #[arg(long, short, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     mirror: Option<String>,
@@ -323,7 +325,7 @@ pub struct ChangeFlags {
 /// The flags of commands that can lead to a deletion or a truncation.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct RemovalFlags {
-    /// Do not ask for confirmation if records will be removed at the standby
+    /// Do not ask for confirmation if records will be removed from the standby
     #[arg(long, short)]
     pub yes: bool,
     /// Print a JSON array instead of text
@@ -366,7 +368,10 @@ impl Args for RouteArgs {
             .default_value(DEFAULT_CONFIG)
             // Behind the flags of the command, and in front of --site.
             .display_order(800)
-            .help("The configuration, for the listener and the login of [peers.security]");
+            .help(
+                "The configuration file, which provides the listener address and the credentials \
+                 in [peers.security]",
+            );
         command.arg(config)
     }
 

@@ -281,12 +281,12 @@ impl<'a> TopicCommand<'a> {
         let summary = self.summary(accepted, acknowledged);
         text.push_str(&format!("{}: {summary}", self.subject()));
         if refused > 0 {
-            text.push_str(&format!(", {refused} refused"));
+            text.push_str(&format!(", {refused} rejected"));
         }
         if self.dry_run {
             text.push_str(" (dry run, nothing was changed)");
         } else if accepted > 0 && self.change == Change::Stop {
-            text.push_str("; topics are writable when truemirror describe shows STOPPED");
+            text.push_str("; the topics are writable once truemirror describe shows STOPPED");
         }
 
         text.push('\n');
@@ -294,7 +294,7 @@ impl<'a> TopicCommand<'a> {
         let begins_copy =
             matches!(self.change, Change::Start | Change::Recover) && accepted > acknowledged;
         if begins_copy && !self.dry_run && self.clusters.is_named_pair() {
-            text.push_str("To follow the copy, run: truemirror status --watch\n");
+            text.push_str("To follow the progress, run: truemirror status --watch\n");
         }
 
         self.output.say(&text)?;
@@ -310,7 +310,7 @@ impl<'a> TopicCommand<'a> {
             source,
             destination,
         } = self.clusters.names();
-        format!("copy from {source} to {destination}")
+        format!("mirroring from {source} to {destination}")
     }
 
     pub(super) fn topic_line(&self, topic: &MirrorTopicResult) -> String {
@@ -319,9 +319,9 @@ impl<'a> TopicCommand<'a> {
         if is_acknowledged(topic) {
             let subject = if topic.remark() == Some(TopicRemark::AcknowledgesWrites) {
                 if self.clusters.is_pair() {
-                    "writes at the standby"
+                    "writes on the standby"
                 } else {
-                    "writes after the stop"
+                    "late writes to the source"
                 }
             } else {
                 "task"
@@ -330,7 +330,7 @@ impl<'a> TopicCommand<'a> {
         } else if topic.error_code.is_none() {
             format!("{name}: {}\n", self.effect())
         } else {
-            format!("{name}: REFUSED: {}\n", refusal(topic.error_code, message))
+            format!("{name}: REJECTED: {}\n", refusal(topic.error_code, message))
         }
     }
 

@@ -8,7 +8,7 @@ use truemirror_terminal::output::counted;
 
 use super::topics::TopicArgs;
 
-pub(super) const RESTART: &str = "A client that is not restarted can lose writes or skip records.";
+pub(super) const RESTART: &str = "A client that is not restarted may lose writes or skip records.";
 
 #[derive(Debug)]
 pub(super) struct Clusters {
@@ -85,12 +85,12 @@ impl Clusters {
             destination,
         } = self.names();
         let effect = if self.is_other_site_silent() {
-            "no topic moves"
+            "no topic will move"
         } else {
             "there is nothing to do"
         };
         let mut text = format!(
-            "{}{destination} is active already for {}, so {effect}.\n",
+            "{}{destination} is already active for {}, so {effect}.\n",
             self.prefix(),
             counted(topic_count, "topic")
         );
@@ -121,8 +121,8 @@ impl Clusters {
             destination,
         } = self.names();
         format!(
-            "{}{destination} is active already for {}. The switch only copies the offsets that \
-             groups have committed on {source} since.\n",
+            "{}{destination} is already active for {}. This switch only syncs the offsets that \
+             groups have committed on {source} since then.\n",
             self.prefix(),
             counted(topic_count, "topic")
         )
@@ -136,7 +136,7 @@ impl Clusters {
             return String::new();
         }
         format!(
-            "The address of {}, as truemirror uses it: bootstrap.servers={}\n",
+            "truemirror connects to {} with bootstrap.servers={}\n",
             self.names().destination,
             servers.join(",")
         )
@@ -145,7 +145,7 @@ impl Clusters {
     /// The last lines of a command whose topics are writable.
     pub(super) fn start_clients(&self) -> String {
         format!(
-            "Start the clients of these topics at {}. {RESTART}\n{}",
+            "Start the clients of these topics on {}. {RESTART}\n{}",
             self.names().destination,
             self.address()
         )

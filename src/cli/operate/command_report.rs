@@ -57,7 +57,7 @@ impl CommandReport<'_> {
             result = self.result_in_words(),
             mirror = self.mirror,
             detail = self.detail,
-            "no process has logged this command"
+            "no truemirror process has logged this command"
         );
     }
 

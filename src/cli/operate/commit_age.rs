@@ -55,19 +55,19 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
             .iter()
             .any(|one| one.rules().offsets_differ)
     {
-        return format!("differ on {standby} for some groups");
+        return format!("consumer offsets of some groups are out of sync on {standby}");
     }
 
     match verdict.commit_age_seconds {
         Some(seconds) if seconds > 0.0 => {
-            format!("are up to {seconds:.1} s old at {standby}; a failover repeats this work")
+            format!("consumer offsets are up to {seconds:.1} s behind on {standby}")
         }
-        Some(_) => format!("are equal at {standby}, and no group is busy"),
+        Some(_) => format!("consumer offsets are in sync on {standby}"),
         None if verdict.copies_commits == Some(false) => {
-            format!("are not copied to {standby}: mirror.groups.sync is false")
+            format!("consumer offsets are not synced to {standby}: mirror.groups.sync is false")
         }
         None => format!(
-            "have an unknown age at {standby}: {}",
+            "consumer offsets on {standby} may be stale: {}",
             cause_of_unknown_age(verdict)
         ),
     }
@@ -76,19 +76,19 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
 fn cause_of_unknown_age(verdict: &Verdict) -> String {
     let mut clusters = [&verdict.destination, &verdict.source].into_iter();
     if let Some(silent) = clusters.find(|cluster| cluster.answers == Some(false)) {
-        return format!("truemirror cannot ask {}", silent.name);
+        return format!("{} is unreachable", silent.name);
     }
 
     let cause = if verdict.has(Code::NoProcess) {
-        "truemirror does not run there"
+        "truemirror is not running there"
     } else if verdict.source.active_topics == 0 {
-        "no topic is copied yet"
+        "no topic is being mirrored yet"
     } else if verdict.findings.iter().any(|one| one.rules().halts_copy) {
-        "not all topics are being copied"
+        "not all topics are being mirrored"
     } else if verdict.copies_commits.is_none() {
-        "to see it, run this command there"
+        "run this command there to check them"
     } else {
-        "truemirror has not measured it yet"
+        "truemirror has not checked them yet"
     };
     cause.to_owned()
 }

@@ -83,7 +83,7 @@ impl TopicCommand<'_> {
         let mut text = removal_text(&removals, wording);
         if !text.is_empty() && self.clusters.is_pair() {
             text.push_str(&format!(
-                "For these topics, {} stays active, and {} is repaired as its standby.\n",
+                "For these topics, {} stays active, and {} will be repaired as its standby.\n",
                 names.source, names.destination
             ));
         }
@@ -91,7 +91,7 @@ impl TopicCommand<'_> {
         let needs_consent = !text.is_empty() && !self.dry_run && !flags.yes;
         if needs_consent && io::stdin().is_terminal() {
             confirm(&format!(
-                "{text}\nType yes to remove these records at {}: ",
+                "{text}\nType yes to remove these records from {}: ",
                 names.destination
             ))?;
         } else if !flags.json {

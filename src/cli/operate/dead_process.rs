@@ -34,7 +34,8 @@ pub(super) async fn find(verdict: &Verdict, config: &Config, args: &ServerArgs) 
     );
 
     let site = &verdict.destination.name;
-    let text = format!("the truemirror process at {site} has just stopped, so nothing is copied");
-    let remedy = "find the cause in its log, and start it again on this host";
+    let text =
+        format!("the truemirror process at {site} has just stopped, so nothing is being mirrored");
+    let remedy = "check its log for the cause, and restart it on this host";
     is_refused.then(|| Finding::new(Severity::Obstacle, Code::NoProcess, text, remedy))
 }

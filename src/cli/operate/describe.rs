@@ -119,12 +119,14 @@ fn out_of_reach(verdict: &Verdict) -> String {
     let to = &verdict.destination.name;
     let cause = match verdict.processes.as_deref() {
         _ if verdict.destination.answers == Some(false) => {
-            format!("{to} does not answer. Next: truemirror status")
+            format!("{to} is unreachable. For details, run: truemirror status")
         }
-        Some([]) => format!("truemirror does not run at {to}. Next: truemirror status"),
+        Some([]) => {
+            format!("truemirror is not running at {to}. For details, run: truemirror status")
+        }
         Some(_) | None => {
-            format!("this host reaches no process at {to}. Run there: truemirror describe")
+            format!("this host cannot reach a process at {to}. Run there: truemirror describe")
         }
     };
-    format!("The copy from {from} to {to} is not shown: {cause}\n")
+    format!("Mirroring from {from} to {to} is not shown: {cause}\n")
 }

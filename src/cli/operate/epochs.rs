@@ -28,14 +28,15 @@ async fn fetch(
         ..DescribeClusterMirrorsRequest::default()
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
-    let no_forecast = |reason: &str| format!("leader epochs: no forecast: {reason}");
+    let no_forecast = |reason: &str| format!("leader epochs: no estimate is available: {reason}");
     let mut response = call
         .await
         .map_err(|error| no_forecast(&error.first_line()))?;
 
     let Some(forecast) = response.epoch_forecasts.pop() else {
         return Err(no_forecast(
-            "the process at --server has an older version, or no such mirror in its configuration",
+            "the process at --server runs an older version, or does not have this mirror in its \
+             configuration",
         ));
     };
     if let Some(reason) = forecast.error_message {
@@ -75,13 +76,15 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
     let mut lines = inexact_lines(partitions);
     if lines.is_empty() {
         lines.push(
-            "running consumers at the end of the copy or ahead of it would go on exactly"
+            "running consumers at or beyond the end of the mirrored log would resume at the \
+             correct offset"
                 .to_owned(),
         );
     }
 
     format!(
-        "leader epochs: would rise in {rising} of {}, which adds about {:.0} s (estimate)\n{}\n",
+        "leader epochs: would be raised in {rising} of {}, which adds about {:.0} s (estimate)\n\
+         {}\n",
         counted(partitions.len(), "partition"),
         time(steps).as_secs_f64(),
         lines.join("\n")
@@ -118,17 +121,17 @@ impl fmt::Display for Inexact<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EpochsUnknown => f.write_str(
-                "running consumers may repeat records: the leader did not show the epochs of the \
-                 copy",
+                "running consumers may reprocess records: the leader did not report the epochs of \
+                 the mirrored log",
             ),
             Self::CannotRise { obstacle } => write!(
                 f,
-                "running consumers may skip or repeat records, because the epoch cannot rise: \
-                 {obstacle}"
+                "running consumers may skip or reprocess records, because the epoch cannot be \
+                 raised: {obstacle}"
             ),
             Self::Repeats => f.write_str(
-                "running consumers would repeat records, because copied records have a higher \
-                 epoch than their originals",
+                "running consumers would reprocess records, because mirrored records have a higher \
+                 epoch than on the source",
             ),
         }
     }
@@ -171,8 +174,8 @@ pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "--raise-epochs has no effect on {}: an earlier failover had no such flag, or a \
-             process has an older version. Restart the consumers when the topics are writable\n",
+            "--raise-epochs has no effect on {}: an earlier failover ran without this flag, or a \
+             process runs an older version. Restart the consumers once the topics are writable\n",
             abridged(&names, NAMES_PER_LINE)
         )
     })
@@ -201,13 +204,13 @@ mod tests {
         ];
         assert_eq!(
             text(&partitions),
-            "leader epochs: would rise in 1 of 4 partitions, which adds about 1 s \
-             (estimate)\norders, partitions 1, 2: running consumers may skip or repeat records, \
-             because the epoch cannot rise: no follower is in sync\norders, partition 3 (50 \
-             offsets): running consumers would repeat records, because copied records have a \
-             higher epoch than their originals\n"
+            "leader epochs: would be raised in 1 of 4 partitions, which adds about 1 s (estimate)\n\
+             orders, partitions 1, 2: running consumers may skip or reprocess records, because the \
+             epoch cannot be raised: no follower is in sync\n\
+             orders, partition 3 (50 offsets): running consumers would reprocess records, because \
+             mirrored records have a higher epoch than on the source\n"
         );
-        assert!(text(&partitions[..1]).ends_with("would go on exactly\n"));
+        assert!(text(&partitions[..1]).ends_with("would resume at the correct offset\n"));
         assert!(inexact_lines(&partitions[..1]).is_empty());
     }
 }

@@ -97,7 +97,10 @@ pub(super) async fn of_stop(
             ..StopVerdict::default()
         },
         Err(error) => {
-            let text = format!("the copies are not checked: {}", error.first_line());
+            let text = format!(
+                "the mirrored topics could not be checked: {}",
+                error.first_line()
+            );
             let remedy = "check them afterwards: truemirror status";
             StopVerdict {
                 losses: vec![Finding::new(
@@ -117,14 +120,21 @@ pub(super) fn warnings(findings: &[Finding]) -> String {
     labelled("WARNING: ", findings)
 }
 
-/// Each finding behind the label, with its further lines indented.
+/// A note keeps the label that it has in `status`, so that an ordinary switch shows no warning.
+pub(super) fn warnings_and_notes(findings: Vec<Finding>) -> String {
+    let is_note = |finding: &Finding| finding.severity == Severity::Note;
+    let (notes, others): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_note);
+    warnings(&others) + &labelled("NOTE: ", &notes)
+}
+
+/// Each finding after the label, with its further lines indented.
 pub(super) fn labelled(label: &str, findings: &[Finding]) -> String {
     findings
         .iter()
         .flat_map(|finding| {
             // After the move, the deletion would hit the cluster of the applications.
             let remedy = if finding.advises_deletion {
-                "to do: get the next step from truemirror status".to_owned()
+                "to do: for the next step, run: truemirror status".to_owned()
             } else {
                 format!("to do: {}", finding.remedy)
             };

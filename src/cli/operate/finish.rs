@@ -62,7 +62,7 @@ pub(crate) async fn finish(target: &Target, flags: &FinishFlags) -> Result<bool,
             print("Ready to finish (dry run, nothing was changed).\n")?;
             return Ok(true);
         }
-        Consent::unless(flags.yes).obtain("end their mirroring permanently")?;
+        Consent::unless(flags.yes).obtain("stop mirroring them permanently")?;
         send(
             target,
             &FinishMirrorRequest {
@@ -82,7 +82,7 @@ async fn follow(target: &Target, preview: &FinishMirrorRequest) -> Result<bool, 
         let report = send(target, preview).await?;
         if report.is_recorded && report.pending_sites.is_empty() {
             print(&format!(
-                "Finished: truemirror no longer copies, fences or deletes these topics.\n\n{}",
+                "Finished: truemirror no longer mirrors or manages these topics.\n\n{}",
                 report.leftovers
             ))?;
             return Ok(true);
@@ -90,8 +90,8 @@ async fn follow(target: &Target, preview: &FinishMirrorRequest) -> Result<bool, 
 
         if began_at.elapsed() >= target.server.timeout {
             eprint(&format!(
-                "The finish is recorded, but not complete at {}. Keep truemirror running there, and \
-                 repeat the command.\n",
+                "The command is recorded, but has not completed at {}. Keep truemirror running \
+                 there, and run the command again.\n",
                 report.pending_sites.join(" and ")
             ))?;
             return Ok(false);

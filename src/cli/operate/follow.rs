@@ -174,20 +174,18 @@ pub(super) fn done_text(
         destination,
     } = clusters.names();
     let role = if clusters.is_pair() {
-        "is the standby"
+        "is now the standby"
     } else {
-        "is not copied any more"
+        "is no longer mirrored"
     };
     let fence = match verdict.fences_source {
-        _ if switch.options.fence => {
-            "Its write fence stays, so no program may remove the ACLs that deny Write there."
-        }
+        _ if switch.options.fence => "Its write fence (ACLs that deny Write) stays in place.",
         Some(true) => {
-            "The pair sets a write fence there as soon as it copies back. Keep its producers \
-             stopped."
+            "It gets a write fence as soon as reverse mirroring starts. Keep its producers stopped."
         }
         None if clusters.is_pair() => {
-            "Keep its producers stopped: it gets a write fence only if its site has fence_standby."
+            "Keep its producers stopped: it gets a write fence only if fence_standby is set at its \
+             site."
         }
         Some(false) | None => "It has no write fence, so keep its producers stopped.",
     };
@@ -199,7 +197,8 @@ pub(super) fn done_text(
     } else {
         format!(
             "{topics} switched to {destination} in {seconds:.2} s. {source} stays active for {}, \
-             and mirroring goes on.\nFor the switched topics, {source} {role}",
+             and mirroring continues.\n\
+             For the switched topics, {source} {role}",
             counted(verdict.staying, "other topic")
         )
     };
@@ -214,31 +213,32 @@ pub(super) fn done_text(
 fn given_up_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
     let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
     let outcome = if was_checked {
-        "was given up"
+        "was aborted"
     } else {
-        "is refused"
+        "is blocked"
     };
     let fence = if was_checked && switch.options.fence && switch.warnings.is_empty() {
-        " The write fence is lifted."
+        " The write fence has been removed."
     } else {
         ""
     };
 
-    let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("no reason is known"));
+    let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("the reason is unknown"));
     let reason = stored.message();
     let mut remedy = String::new();
     let mirroring = if stored.is(Code::TopicPaused) {
-        remedy = format!("To copy them again, run: truemirror resume --mirror {mirror} --all\n");
-        "Paused topics are not copied"
+        remedy = format!("To mirror them again, run: truemirror resume --mirror {mirror} --all\n");
+        "Paused topics are not mirrored"
     } else if stored.is(Code::TopicStopped) {
-        "Topics that have failed over are no longer copied"
+        "Topics that have failed over are no longer mirrored"
     } else {
-        "Mirroring goes on"
+        "Mirroring continues"
     };
 
     format!(
-        "{}the switch {outcome}: {reason}\n{}{mirroring}, and the clients of mirrored topics stay \
-         at {}.{fence}\n{remedy}",
+        "{}the switch {outcome}: {reason}\n\
+         {}{mirroring}, and the clients of mirrored topics stay on {}.{fence}\n\
+         {remedy}",
         clusters.prefix(),
         warnings(switch),
         clusters.names().source
@@ -255,20 +255,21 @@ fn unknown_outcome_text(
         destination,
     } = clusters.names();
     let mut text = format!(
-        "{}the outcome of the switch is unknown, so start no client at {destination}. Its last \
-         known step is \"{}\".\n",
+        "{}the outcome of the switch is unknown, so do not start clients on {destination}. Its \
+         last known step is \"{}\".\n",
         clusters.prefix(),
         last_known.step.words(last_known.options.fence)
     );
 
     if is_fence_requested || last_known.options.fence {
         text.push_str(&format!(
-            "WARNING: the write fence may deny writes at {source} until a process goes on with the \
-             switch.\n  If {destination} is lost, remove the ACLs that deny Write to User:* by \
-             hand; kafka-acls.sh --list shows them.\n"
+            "WARNING: the write fence may block producers on {source} until a process resumes the \
+             switch.\n  \
+             If {destination} is lost, manually remove the ACLs that deny Write to User:*; \
+             kafka-acls.sh --list shows them.\n"
         ));
     }
-    text + "The switch goes on without this command. To follow it again, repeat the command.\n"
+    text + "The switch continues in the background. To follow it, run the same command again.\n"
 }
 
 #[cfg(test)]
@@ -278,9 +279,9 @@ mod tests {
     #[test]
     fn the_end_promises_a_write_fence_only_if_the_pair_sets_one() {
         for (fences_source, words) in [
-            (Some(true), "eu is the standby. The pair sets a write fence"),
+            (Some(true), "eu is now the standby. It gets a write fence"),
             (Some(false), "eu is the standby. It has no write fence"),
-            (None, "only if its site has fence_standby"),
+            (None, "only if fence_standby is set at its site"),
         ] {
             let verdict = SwitchVerdict {
                 fences_source,
@@ -301,8 +302,8 @@ mod tests {
                 "is paused; resume it first",
                 "run: truemirror resume --mirror east --all",
             ),
-            ("was stopped by another command", "no longer copied"),
-            ("is FAILED", "Mirroring goes on"),
+            ("was stopped by another command", "no longer mirrored"),
+            ("is FAILED", "Mirroring continues"),
         ] {
             let switch = SwitchValue {
                 reason: Some(format!("topic orders {state}").into()),

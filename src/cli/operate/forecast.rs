@@ -195,7 +195,7 @@ pub(super) fn halted(
     let losses = losses_by_partition(forecast);
     let missing_in = |topic: &str, index| missing_records(losses.get(&(topic, index)).copied());
     let loses = |missing: Count| {
-        format!("a failover loses the missing records ({missing}), also while {source} answers")
+        format!("a failover loses the unmirrored records ({missing}) even if {source} is reachable")
     };
 
     let mut lines = Vec::new();
@@ -226,7 +226,7 @@ pub(super) fn halted(
     }
     if !paused.is_empty() {
         lines.push(format!(
-            "{}: {}; truemirror resume copies them",
+            "{}: {}; run truemirror resume to mirror them",
             in_state(&paused, "PAUSED"),
             loses(missing.into_iter().sum())
         ));
@@ -375,8 +375,8 @@ fn transaction_lines(
             records => format!(", {records} records"),
         };
         format!(
-            "{}, partition {}: producer id {} has a transaction open from offset {}{records}; a \
-             failover drops it",
+            "{}, partition {}: producer id {} has an open transaction starting at offset \
+             {}{records}; a failover drops it",
             topic.topic_name,
             loss.partition_index,
             transaction.producer_id,
@@ -462,15 +462,15 @@ impl Losses<'_> {
 
         let source = names.source;
         let heading = if contact == SourceContact::Answers {
-            format!("If {source} died now, a failover would lose:")
+            format!("If {source} went down now, a failover would lose:")
         } else {
-            format!("A failover without {source} would lose:")
+            format!("With {source} unreachable, a failover would lose:")
         };
         let mut lines = vec![String::new(), heading, table.trim_fmt(), String::new()];
         lines.extend(self.unlisted_time.map(|time| {
             format!(
-                "SECONDS include {} (metadata_refresh_interval) for topics and partitions that \
-                 truemirror has not listed yet",
+                "SECONDS includes {} (metadata_refresh_interval), because new topics and \
+                 partitions may not have been discovered yet",
                 humantime::format_duration(time)
             )
         }));
@@ -508,7 +508,7 @@ impl Losses<'_> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
         let estimate = StopTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
         Some(format!(
-            "about {:.0} s if {source} refuses connections, about {:.0} s if it is silent \
+            "about {:.0} s if {source} refuses connections, about {:.0} s if connections time out \
              (estimate)",
             estimate.refused.as_secs_f64(),
             estimate.silent.as_secs_f64()
@@ -528,9 +528,9 @@ impl Losses<'_> {
                 }
             }
 
-            let configs =
-                (!values.is_empty()).then(|| format!("configs that change: {}", values.join(", ")));
-            let acl = "ACL that is removed: deny Write to User:*".to_owned();
+            let configs = (!values.is_empty())
+                .then(|| format!("configs that will change: {}", values.join(", ")));
+            let acl = "ACL that will be removed: deny Write to User:*".to_owned();
             for change in configs.into_iter().chain(topic.write_denied.then_some(acl)) {
                 topics_by_change
                     .entry(change)
@@ -545,8 +545,9 @@ impl Losses<'_> {
             .collect();
         if !defaults.is_empty() {
             lines.push(format!(
-                "configs that return to the defaults of {destination}, unless a topic has its own \
-                 value:\n  {}",
+                "config overrides that will be removed, so that the topic's own values or the \
+                 defaults of {destination} apply:\n  \
+                 {}",
                 Vec::from_iter(defaults).join(", ")
             ));
         }
@@ -555,29 +556,31 @@ impl Losses<'_> {
 
     fn groups(&self, contact: SourceContact) -> Vec<String> {
         let Some(forecast) = self.forecast else {
-            let message = "the process at --server gives no forecast: it has an older version, or \
-                           no such mirror in its configuration";
+            let message = "the process at --server cannot estimate the loss: it runs an older \
+                           version, or does not have this mirror in its configuration";
             return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
             if contact == SourceContact::Silent {
-                return vec!["records that groups read again: unknown".to_owned()];
+                return vec!["records that consumer groups would reprocess: unknown".to_owned()];
             }
-            return vec![format!("records that groups read again: unknown: {reason}")];
+            return vec![format!(
+                "records that consumer groups would reprocess: unknown: {reason}"
+            )];
         }
         if forecast.groups.is_empty() {
-            return vec!["no group reads records again".to_owned()];
+            return vec!["no consumer group would reprocess records".to_owned()];
         }
 
         let lines = forecast.groups.iter().map(|group| {
             let mut line = format!(
-                "group {} reads {} records again",
+                "group {} would reprocess {} records",
                 group.group_id, group.records
             );
             if group.without_offset > 0 {
                 line.push_str(&format!(
-                    "; auto.offset.reset decides in {} partitions, because its offsets are not \
-                     copied yet",
+                    "; auto.offset.reset applies in {} of its partitions, where its offsets are \
+                     not synced yet",
                     group.without_offset
                 ));
             }
@@ -603,7 +606,7 @@ impl Losses<'_> {
         if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
             let topic = &row.topic.topic_name;
             errors.push(format!(
-                "{topic} has an open transaction that may yet commit, --max-loss is 0"
+                "{topic} has an open transaction that may still commit, --max-loss is 0"
             ));
         }
 
@@ -761,15 +764,15 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
-            "time until us is writable: about 3 s if eu refuses connections, \
-             about 16 s if it is silent (estimate)",
+            "time until us is writable: about 3 s if eu refuses connections, about 16 s if \
+             connections time out (estimate)",
             "total 12 60.0 1",
-            "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; \
-             a failover drops it",
-            "group billing reads 12 records again; auto.offset.reset decides in 2 partitions, \
-             because its offsets are not copied yet",
-            "orders: configs that change: retention.ms=5",
-            "orders: ACL that is removed: deny Write to User:*",
+            "orders, partition 0: producer id 9 has an open transaction starting at offset 40, 3 \
+             records; a failover drops it",
+            "group billing would reprocess 12 records; auto.offset.reset applies in 2 of its \
+             partitions, where its offsets are not synced yet",
+            "orders: configs that will change: retention.ms=5",
+            "orders: ACL that will be removed: deny Write to User:*",
         ] {
             assert!(
                 squeezed.iter().any(|found| found == line),
@@ -802,8 +805,8 @@ mod tests {
             forecast: Some(&forecast),
             ..Losses::default()
         };
-        let line = "orders-0, orders-1 are FAILED: a failover loses the missing records (12), also \
-                    while eu answers; reason: the logs differ";
+        let line = "orders-0, orders-1 are FAILED: a failover loses the unmirrored records (12) \
+                    even if eu is reachable; reason: the logs differ";
         assert_eq!(losses.left_out("eu")[0], line);
     }
 

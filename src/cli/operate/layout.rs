@@ -74,7 +74,7 @@ mod tests {
             (tool.clone(), tool),
         ] {
             let lines = expected.replace('|', "\n          ");
-            assert_eq!(labelled("TASK", &text), format!("TASK      {lines}"));
+            assert_eq!(labelled("NOTE", &text), format!("NOTE      {lines}"));
         }
     }
 }

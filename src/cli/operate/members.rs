@@ -106,7 +106,8 @@ fn name_hosts(
             mirror.source_reachable = true;
             if let Some((member, error)) = member.zip(mirror.error_message.as_mut()) {
                 *error = format!(
-                    "process {} on {} cannot reach the source, but other processes do: {error}",
+                    "process {} on {} cannot reach the source, although other processes can: \
+                     {error}",
                     member.sidecar, member.host
                 )
                 .into();

@@ -20,13 +20,13 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "this mirror has no such topic",
         ErrorCode::REQUEST_TIMED_OUT => {
-            "no answer in time; the change may have taken effect, check with truemirror describe"
+            "the request timed out; the change may still have taken effect, so check with \
+             truemirror describe"
         }
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::COORDINATOR_NOT_AVAILABLE
         | ErrorCode::NOT_COORDINATOR => {
-            "the process that keeps the states of the mirror is not ready; try again in a few \
-             seconds"
+            "the process that coordinates the mirror is not ready; try again in a few seconds"
         }
         ErrorCode::INVALID_REQUEST => "the request is invalid",
         ErrorCode::FENCED_STATE_EPOCH => {
@@ -45,7 +45,7 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::CLUSTER_MIRROR_NOT_EMPTY => {
             "the mirror has topics that are not stopped; stop them first"
         }
-        ErrorCode::CLUSTER_MIRROR_AUTHORIZATION_FAILED => "your user has no right to do this",
+        ErrorCode::CLUSTER_MIRROR_AUTHORIZATION_FAILED => "your user is not authorized to do this",
         ErrorCode::INVALID_CLUSTER_MIRROR_STATES => {
             "the state of a partition does not allow this; check with truemirror describe"
         }
@@ -57,15 +57,15 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
 /// The meaning of a state, unless its name says it.
 pub(super) const fn of_state(state: PartitionState) -> &'static str {
     match state {
-        PartitionState::Unknown => "no state is recorded yet",
-        PartitionState::LogTruncation => "comparing both logs",
-        PartitionState::EpochFencing => "the source has a new leader, checking its log",
+        PartitionState::Unknown => "no state has been recorded yet",
+        PartitionState::LogTruncation => "comparing source and destination",
+        PartitionState::EpochFencing => "checking the log of the new source leader",
         PartitionState::Mirroring => "",
         PartitionState::Pausing => "waiting for the last acknowledgements",
-        PartitionState::Paused => "until truemirror resume",
-        PartitionState::Stopping => "copying the last records",
-        PartitionState::Stopped => "ordinary, writable topic",
-        PartitionState::Failed => "no reason is known",
+        PartitionState::Paused => "paused until you run truemirror resume",
+        PartitionState::Stopping => "mirroring the remaining records",
+        PartitionState::Stopped => "writable, no longer mirrored",
+        PartitionState::Failed => "the reason is unknown",
     }
 }
 

@@ -99,28 +99,24 @@ impl Positions {
         let mut lines = Vec::new();
         for seen in &self.seen {
             lines.push(format!(
-                "WARNING: {} (seen: {})\n  {}",
+                "WARNING: {} (detected: {})\n  {}",
                 seen.text, seen.sign, seen.remedy
             ));
             if seen.position == OutsidePosition::ConnectOffsets {
                 lines.push(ends_line(copy_ends));
             }
         }
-
-        lines.push(format!(
-            "An application that keeps its position outside Kafka can skip records, and truemirror \
-             cannot see them all:\n  {MANUAL}"
-        ));
-        lines.join("\n") + "\n"
+        lines.into_iter().map(|line| line + "\n").collect()
     }
 }
 
 fn ends_line(copy_ends: &[String]) -> String {
     match copy_ends.len() {
-        0 => "  To get the end of each copy, repeat this command with --json.".to_owned(),
-        1..=NAMED_ENDS => format!("  The copies end at: {}", copy_ends.join(", ")),
+        0 => "  To see the end offset of each partition, run this command again with --json."
+            .to_owned(),
+        1..=NAMED_ENDS => format!("  The mirrored partitions end at: {}", copy_ends.join(", ")),
         _ => format!(
-            "  The copies end at: {}; repeat the command with --json to see all",
+            "  The mirrored partitions end at: {}; run the command again with --json to see all",
             abridged(copy_ends, NAMED_ENDS)
         ),
     }
@@ -129,19 +125,19 @@ fn ends_line(copy_ends: &[String]) -> String {
 const fn harm(position: OutsidePosition) -> &'static str {
     match position {
         OutsidePosition::StreamsState => {
-            "a state directory of Kafka Streams can be ahead of the copied changelog, and then \
-             gives wrong results, also after a later switch"
+            "a Kafka Streams state directory may be ahead of the mirrored changelog, which leads \
+             to wrong results, even after a later switch"
         }
         OutsidePosition::FlinkCheckpoint => {
-            "a checkpoint of Flink can be ahead of the copies, and its exactly-once sink does not \
-             start at another cluster"
+            "a Flink checkpoint may be ahead of the mirrored topics, and an exactly-once sink \
+             cannot be restored on a different cluster"
         }
         OutsidePosition::ConnectOffsets => {
-            "the offsets of a source connector of Kafka Connect can be ahead of the copy of its \
-             topic, which then never gets the records in between"
+            "the offsets of a Kafka Connect source connector may be ahead of its mirrored topic, \
+             so the records in between would never be produced"
         }
         OutsidePosition::SchemaIds => {
-            "a schema registry gives the ids of schemas that the copy lacks to other schemas"
+            "a schema registry will reuse the ids of schemas that were not mirrored"
         }
     }
 }
@@ -149,20 +145,20 @@ const fn harm(position: OutsidePosition) -> &'static str {
 const fn remedy(position: OutsidePosition) -> &'static str {
     match position {
         OutsidePosition::StreamsState => {
-            "empty the state.dir of each instance that ran before the failover, before it starts \
-             again at either cluster"
+            "clear the state.dir of each instance that ran before the failover, before you restart \
+             it on either cluster"
         }
         OutsidePosition::FlinkCheckpoint => {
-            "give source and sink a new uid and the sink a new transactional prefix, start the \
-             source at its committed offsets, and restore with \
+            "give the source and the sink new uids and the sink a new transactional id prefix, \
+             start the source from its committed offsets, and restore with \
              execution.state-recovery.ignore-unclaimed-state=true"
         }
         OutsidePosition::ConnectOffsets => {
-            "stop the connector, set its offsets back to the last record in front of the end of \
-             the copy (PATCH /connectors/NAME/offsets), and resume it"
+            "stop the connector, rewind its offsets to the last mirrored record (PATCH \
+             /connectors/NAME/offsets), and resume it"
         }
         OutsidePosition::SchemaIds => {
-            "before the registry takes new schemas, write a schema with a much higher id to its \
+            "before the registry accepts new schemas, write a schema with a much higher id to its \
              topic"
         }
     }
@@ -195,9 +191,9 @@ mod tests {
     #[test]
     fn the_remedy_for_connect_has_the_ends_of_the_copies_or_the_way_to_them() {
         for (partitions, expected) in [
-            (0, "repeat this command with --json."),
+            (0, "run this command again with --json."),
             (2, "end at: lines-0 offset 7, lines-1 offset 7\n"),
-            (23, "and 3 more; repeat the command with --json"),
+            (23, "and 3 more; run the command again with --json"),
         ] {
             let ends = (0..partitions).map(|index| format!("lines-{index} offset 7"));
             let text = text(&["connect-offsets"], &ends.collect::<Vec<_>>());

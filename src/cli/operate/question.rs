@@ -44,14 +44,14 @@ impl Question<'_> {
 
         if self.warnings > 0 {
             lines.push(format!(
-                "Read the {} above: more can be lost.",
+                "More may be lost: see the {} above.",
                 counted(self.warnings, "WARNING")
             ));
         }
         if !self.clusters.is_pair() {
             lines.push(format!(
-                "{}that is one-way: only a mirror in the other direction leads back (pause is \
-                 reversible).",
+                "{}this cannot be undone: failback requires a reverse mirror. To suspend mirroring \
+                 instead, use pause.",
                 self.clusters.prefix()
             ));
         }
@@ -63,15 +63,15 @@ impl Question<'_> {
         let source = self.clusters.names().source;
         match self.contact {
             SourceContact::Answers => {
-                format!("{source} ANSWERS, and its clients may still write there.")
+                format!("{source} IS STILL REACHABLE, and clients may still be writing to it.")
             }
             SourceContact::Hindered => format!(
-                "{source} IS ALIVE, but a login, TLS or a quota hinders truemirror. Its clients \
-                 may still write there."
+                "{source} IS STILL UP, but authentication, TLS or a quota is blocking truemirror. \
+                 Clients may still be writing to it."
             ),
-            SourceContact::Silent => format!("{source} does not answer."),
+            SourceContact::Silent => format!("{source} is unreachable."),
             SourceContact::Unknown => format!(
-                "It is unknown whether {source} answers. Its clients may still write there."
+                "truemirror cannot tell whether {source} is up. Clients may still be writing to it."
             ),
         }
     }
@@ -83,19 +83,19 @@ impl Question<'_> {
         } = self.clusters.names();
         let amount = self.loss.amount();
         if self.contact == SourceContact::Answers && self.abandons_source {
-            format!("With --abandon-source it loses {amount}, and all later writes at {source}.")
+            format!("With --abandon-source, you lose {amount}, and all later writes to {source}.")
         } else if self.contact == SourceContact::Answers {
             format!(
-                "{destination} lacks {amount} now. The failover copies the last records while \
-                 {source} answers.\n\
-                 It loses later writes at {source}, open transactions, and the missing records of \
-                 paused or FAILED partitions."
+                "Not yet mirrored to {destination}: {amount}. The failover catches up first, as \
+                 long as {source} is reachable.\n\
+                 You lose later writes to {source}, open transactions, and the unmirrored records \
+                 of paused or FAILED partitions."
             )
         } else {
             format!(
-                "It can lose {amount}.\n\
-                 A transaction can be incomplete at {destination}, and groups repeat their last \
-                 work."
+                "You may lose {amount}.\n\
+                 Transactions may be incomplete on {destination}, and consumers will reprocess \
+                 their most recent records."
             )
         }
     }
@@ -105,15 +105,16 @@ impl Question<'_> {
         let advice = match self.contact {
             SourceContact::Answers if self.is_switch_refused => {
                 return Some(
-                    "A switch would be refused now. For the remedy, run: truemirror status"
-                        .to_owned(),
+                    "A switch is currently blocked. To see why, run: truemirror status".to_owned(),
                 );
             }
-            SourceContact::Answers => "To lose nothing, run instead".to_owned(),
+            SourceContact::Answers => "To avoid data loss, run this instead".to_owned(),
             SourceContact::Hindered => {
-                "To lose nothing, remove that cause, and run instead".to_owned()
+                "To avoid data loss, fix the cause and run this instead".to_owned()
             }
-            SourceContact::Unknown => format!("To lose nothing if {source} lives, run instead"),
+            SourceContact::Unknown => {
+                format!("To avoid data loss if {source} is still up, run this instead")
+            }
             SourceContact::Silent => return None,
         };
         Some(format!(

@@ -181,7 +181,7 @@ impl Previewer {
         let response = send_query(&self.server, query).await;
         let mut response = response.map_err(|error| Arc::<str>::from(error.first_line()))?;
         let previews = response.removals.pop().map(|mirror| mirror.topics);
-        previews.ok_or_else(|| "the process does not have the mirror any more".into())
+        previews.ok_or_else(|| "the process no longer has this mirror".into())
     }
 }
 
@@ -219,11 +219,11 @@ pub(super) fn removal_text(removals: &MirrorRemovals, wording: Wording<'_>) -> S
 fn unpermitted_lines(topic: &TopicRemoval, names: BySide<&str>) -> Vec<String> {
     vec![
         format!(
-            "{}: truemirror cannot show the records that only {} has, so this command does not \
-             permit their removal",
+            "{}: truemirror cannot show the records that exist only on {}, so this command does \
+             not approve their removal",
             topic.topic_name, names.destination
         ),
-        format!("  the comparison has failed: {}", topic.reason),
+        format!("  the comparison failed: {}", topic.reason),
         "  if the topic becomes FAILED, run truemirror recover for it".to_owned(),
     ]
 }
@@ -231,12 +231,12 @@ fn unpermitted_lines(topic: &TopicRemoval, names: BySide<&str>) -> Vec<String> {
 fn unknown_removal_lines(topic: &TopicRemoval, names: BySide<&str>, will: &str) -> Vec<String> {
     vec![
         format!(
-            "{}: truemirror {will} DELETE an unknown number of records at {} if the topic \
-             differs from {}",
+            "{}: truemirror {will} DELETE an unknown number of records on {} if the topic has \
+             diverged from {}",
             topic.topic_name, names.destination, names.source
         ),
-        format!("  the comparison has failed: {}", topic.reason),
-        "  to compare without a time limit, run: truemirror plan".to_owned(),
+        format!("  the comparison failed: {}", topic.reason),
+        "  to compare without a timeout, run: truemirror plan".to_owned(),
     ]
 }
 
@@ -253,9 +253,9 @@ fn known_removal_lines(
     let at_most = if topic.is_exact { "" } else { "at most " };
     let amount = format!("{at_most}{}", records(topic.records));
     let effect = if topic.cuts.is_empty() {
-        format!("DELETE the topic at {cluster} with {amount}, and copy it again")
+        format!("DELETE the topic on {cluster} ({amount}) and mirror it again")
     } else {
-        format!("REMOVE {amount} from the end of the topic at {cluster}")
+        format!("TRUNCATE the topic on {cluster}, removing {amount}")
     };
     let mut lines = vec![
         format!("{name}: truemirror {will} {effect}"),
@@ -264,7 +264,7 @@ fn known_removal_lines(
     // Older versions parse the words of a reason, so it cannot have the names.
     if names != UNNAMED_CLUSTERS {
         lines.push(format!(
-            "  (the source is {}, and the destination {cluster})",
+            "  (the source is {} and the destination is {cluster})",
             names.source
         ));
     }
@@ -281,16 +281,16 @@ fn known_removal_lines(
 
     let only_here = records(topic.only_at_destination);
     lines.push(if topic.only_at_destination == 0 {
-        format!("  no record exists only at {cluster}")
+        format!("  no records exist only on {cluster}")
     } else if rescue {
-        format!("  only at {cluster}: {only_here}, saved in a rescue topic first")
+        format!("  only on {cluster}: {only_here}, saved to a rescue topic first")
     } else {
-        format!("  only at {cluster}: {only_here}, LOST (rescue = false)")
+        format!("  only on {cluster}: {only_here}, LOST (rescue = false)")
     });
 
     for obstacle in &topic.obstacles {
         lines.push(format!(
-            "  nothing is removed until this obstacle is gone: {obstacle}"
+            "  nothing is removed until this is resolved: {obstacle}"
         ));
     }
     lines
@@ -326,20 +326,19 @@ mod tests {
             topics: vec![cut, topic("b", 900, false), topic("c", -1, false)],
             ..MirrorRemovals::default()
         };
-        let wanted = "\
-a: truemirror would REMOVE 3 records from the end of the topic at us
+        let wanted = "a: truemirror would TRUNCATE the topic on us, removing 3 records
   the reason
-  (the source is eu, and the destination us)
+  (the source is eu and the destination is us)
   partition 2: 3 records from offset 10 to 12
-  only at us: 1 record, LOST (rescue = false)
-  nothing is removed until this obstacle is gone: a right
-b: truemirror would DELETE the topic at us with at most 900 records, and copy it again
+  only on us: 1 record, LOST (rescue = false)
+  nothing is removed until this is resolved: a right
+b: truemirror would DELETE the topic on us (at most 900 records) and mirror it again
   the reason
-  (the source is eu, and the destination us)
-  only at us: 1 record, LOST (rescue = false)
-c: truemirror would DELETE an unknown number of records at us if the topic differs from eu
-  the comparison has failed: the reason
-  to compare without a time limit, run: truemirror plan
+  (the source is eu and the destination is us)
+  only on us: 1 record, LOST (rescue = false)
+c: truemirror would DELETE an unknown number of records on us if the topic has diverged from eu
+  the comparison failed: the reason
+  to compare without a timeout, run: truemirror plan
 ";
         let names = BySide {
             source: "eu",

@@ -8,14 +8,14 @@ use truemirror_terminal::output::counted;
 use super::commit_age;
 use super::layout::labelled;
 
-const REFUSED: &str = "would be refused now";
+const BLOCKED: &str = "is blocked";
 
 pub(super) fn both_active(verdict: &Verdict) -> String {
     let rows = [
         labelled("Active", &format!("{}: CONFLICT", both_clusters(verdict))),
         labelled("Standby", "none"),
-        labelled("Switch", REFUSED),
-        labelled("Failover", "would not end the conflict"),
+        labelled("Switch", BLOCKED),
+        labelled("Failover", "would not resolve the conflict"),
     ];
     rows.join("\n")
 }
@@ -54,7 +54,8 @@ pub(super) fn finished(verdict: &Verdict) -> Option<String> {
     let mut lines = Vec::from_iter((!counts.is_empty()).then(|| counts.join(", ")));
     if verdict.is_finished {
         lines.push(format!(
-            "Nothing is mirrored any more. To list what is left to remove: truemirror finish --mirror {}",
+            "Nothing is being mirrored any more. To list the cleanup steps, run: truemirror finish \
+             --mirror {}",
             verdict.mirror
         ));
     }
@@ -79,9 +80,9 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     let mut rows = Vec::new();
     if verdict.stands_by() {
         let failback = if verdict.topic_prefix.is_empty() {
-            "To print the way back: truemirror reverse"
+            "To prepare a failback, run: truemirror reverse"
         } else {
-            "Its topics have a prefix, so truemirror cannot copy them back"
+            "Its topics have a prefix, so failback is not possible"
         };
         let standby = format!("none: mirror {mirror} is stopped. {failback}");
         rows.push(active(destination, destination.active_topics));
@@ -90,11 +91,11 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     } else if has_unknown_roles(verdict) {
         rows.push(labelled("Active", "unknown"));
         rows.push(labelled("Clusters", &both_clusters(verdict)));
-        rows.push(labelled("Switch", REFUSED));
+        rows.push(labelled("Switch", BLOCKED));
     } else {
         let standby = match verdict.pair {
             Some(_) => with_health(destination),
-            None => format!("{}, by mirror {mirror}", with_health(destination)),
+            None => format!("{} (mirror {mirror})", with_health(destination)),
         };
         rows.push(active(
             source,
@@ -104,7 +105,7 @@ pub(super) fn direction(verdict: &Verdict) -> String {
         rows.extend(last);
         rows.push(labelled("Switch", &switch(verdict)));
         rows.push(labelled("Failover", &failover(verdict)));
-        rows.push(labelled("Commits", &commit_age::in_words(verdict)));
+        rows.push(labelled("Groups", &commit_age::in_words(verdict)));
     }
     rows.join("\n")
 }
@@ -122,8 +123,8 @@ fn both_clusters(verdict: &Verdict) -> String {
 
 fn with_health(cluster: &ClusterState) -> String {
     match cluster.answers {
-        Some(false) if cluster.is_hindered => format!("{} (ALIVE, BUT NOT USABLE)", cluster.name),
-        Some(false) => format!("{} (DOES NOT ANSWER)", cluster.name),
+        Some(false) if cluster.is_hindered => format!("{} (UP, BUT NOT ACCESSIBLE)", cluster.name),
+        Some(false) => format!("{} (UNREACHABLE)", cluster.name),
         Some(true) | None => cluster.name.clone(),
     }
 }
@@ -135,29 +136,41 @@ fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
 fn switch(verdict: &Verdict) -> String {
     let severities = verdict.findings.iter().map(Finding::severity_for_switch);
     match severities.min() {
-        Some(Severity::Obstacle) => REFUSED.to_owned(),
-        Some(Severity::Wait) => "would have to wait".to_owned(),
-        _ => format!(
-            "would work now: truemirror switch {}",
-            verdict.flags_for_all()
-        ),
+        Some(Severity::Obstacle) => BLOCKED.to_owned(),
+        Some(Severity::Wait) => "is not ready yet".to_owned(),
+        _ => format!("is ready: truemirror switch {}", verdict.flags_for_all()),
     }
 }
 
-/// Names no command: the finding about a dead cluster has it.
+/// A site that comes back alone cannot know whether the other site became active in the meantime.
+fn failover_without_standby(verdict: &Verdict) -> String {
+    let standby = &verdict.destination.name;
+    let fact = format!("to {standby} is not possible while it is unreachable");
+
+    match verdict.source.given_name() {
+        Some(active) if verdict.pair.is_some() && verdict.source.answers == Some(true) => format!(
+            "{fact}\n\
+             if the clients were last on {standby}, move them with: truemirror failover --to \
+             {active}"
+        ),
+        _ => fact,
+    }
+}
+
+/// The command for a failover to the standby is in the finding about the unreachable cluster.
 fn failover(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
     if verdict.destination.answers == Some(false) {
-        return format!("is not possible without {standby}");
+        return failover_without_standby(verdict);
     }
 
     let loss = match &verdict.loss {
-        Some(loss) if loss.most_records == Some(0) => "would lose no record now".to_owned(),
+        Some(loss) if loss.most_records == Some(0) => "would lose no records".to_owned(),
         Some(loss) => format!("would lose {}", loss.text),
         None => loss_by_older_version(verdict),
     };
     if verdict.has(Code::NoProcess) {
-        format!("needs truemirror at {standby}, and {loss}")
+        format!("needs truemirror running at {standby}, and {loss}")
     } else {
         loss
     }
@@ -171,8 +184,8 @@ fn loss_by_older_version(verdict: &Verdict) -> String {
 
     match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
         Some(lag) => format!(
-            "would lose {} by the ends of the logs (the process has an older version, which \
-             compares no records)",
+            "would lose {}, judging by the end offsets (the process runs an older version, which \
+             does not compare records)",
             counted(lag, "record")
         ),
         None => "would lose an unknown number of records".to_owned(),
@@ -189,7 +202,11 @@ mod tests {
     fn the_lag_of_an_older_version_is_shown_as_its_loss() {
         let undecided = Finding::new(Severity::Obstacle, Code::Undecided, "", "");
         for (lag, findings, words) in [
-            (Some(7), vec![], "would lose 7 records by the ends"),
+            (
+                Some(7),
+                vec![],
+                "would lose 7 records, judging by the end offsets",
+            ),
             (Some(0), vec![undecided], "would leave topics behind"),
             (None, vec![], "an unknown number of records"),
         ] {
@@ -235,22 +252,25 @@ mod tests {
                 |_| {},
                 "Standby   eu\nLast      failover to us at 2026-12-31T00:55:44Z\n",
             ),
-            (|_| {}, "age at eu: truemirror has not measured it yet"),
+            (
+                |_| {},
+                "on eu may be stale: truemirror has not checked them yet",
+            ),
             (
                 |pair| pair.destination.answers = Some(false),
-                "Failover  is not possible without eu\n",
+                "Failover  to eu is not possible while it is unreachable\n",
             ),
             (
                 |pair| pair.source.answers = Some(false),
-                "age at eu: truemirror cannot ask us",
+                "on eu may be stale: us is unreachable",
             ),
             (
                 |pair| pair.copies_commits = Some(false),
-                "Commits   are not copied to eu",
+                "Groups    consumer offsets are not synced to eu",
             ),
             (
                 |pair| pair.copies_commits = None,
-                "age at eu: to see it, run this command there",
+                "on eu may be stale: run this command there to check them",
             ),
             (
                 |pair| obstruct(pair, Code::NoProcess),
@@ -258,7 +278,7 @@ mod tests {
             ),
             (
                 |pair| obstruct(pair, Code::TopicPaused),
-                "age at eu: not all topics are being copied",
+                "on eu may be stale: not all topics are being mirrored",
             ),
             (
                 |pair| {

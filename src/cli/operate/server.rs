@@ -27,7 +27,7 @@ use super::messages::refusal;
 /// The listener to call.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
-    /// Address of the listener of any truemirror process of the site
+    /// Listener address of any truemirror process at the site
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -35,12 +35,12 @@ pub struct ServerArgs {
         default_value = "127.0.0.1:9494"
     )]
     pub server: Address,
-    /// File with TLS and login settings for the listener: Kafka's client.properties, or TOML with
-    /// the keys of [peers.security], such as protocol, ca_file, username and password_file, without
-    /// a table header
+    /// File with TLS settings and credentials for the listener: Kafka's client.properties, or TOML
+    /// with the settings of [peers.security], such as protocol, ca_file, username and
+    /// password_file, without a section header
     #[arg(long, value_name = "FILE", env = "TRUEMIRROR_COMMAND_CONFIG")]
     pub command_config: Option<PathBuf>,
-    /// Time limit for an answer
+    /// Timeout for a response
     #[arg(long, value_name = "DURATION", default_value = "35s", value_parser = duration)]
     pub timeout: Duration,
     /// The value of `--site`, which chooses the login if `command_config` is the file of a pair.
@@ -62,7 +62,7 @@ impl ServerArgs {
 pub fn duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if duration.is_zero() {
-        return Err("the duration must be above zero, such as 10s".to_owned());
+        return Err("the duration must be greater than zero, such as 10s".to_owned());
     }
     Ok(duration)
 }
@@ -72,31 +72,30 @@ fn connect_failure(server: &Address, error: &ConnectError) -> String {
     let cause = chain(error);
     if is_login_failure(error) {
         return format!(
-            "truemirror answers, but the login has failed: {cause}\n\
-             Correct the login in the file of --command-config, or in [peers.security]."
+            "truemirror is reachable, but authentication failed: {cause}\n\
+             Correct the credentials in the --command-config file or in [peers.security]."
         );
     }
 
     let advice = match error {
         ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
-            "The port is open. A process closes new connections while limits.connections are \
-             busy, or half as many of one host.\n\
-             Read its log, which has the cause."
+            "The port is open. A process closes new connections when it reaches \
+             limits.connections, or half of that for one host.\n\
+             Check its log for the cause."
         }
         _ => {
-            "Check that the process runs. If its listener.bind is another address, add --server \
-             HOST:PORT"
+            "Check that the process is running. If its listener.bind is a different address, add \
+             --server HOST:PORT"
         }
     };
-    format!("no truemirror answers at {server}: {cause}\n{advice}")
+    format!("cannot reach truemirror at {server}: {cause}\n{advice}")
 }
 
 fn refusal_advice(code: ErrorCode) -> &'static str {
     if code.is_of_coordinator() {
-        "\nRepeat the command. If the site has other processes, name another one with --server \
-         HOST:PORT"
+        "\nTry again. If the site has other processes, select one with --server HOST:PORT"
     } else if code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-        "\nNothing was changed. Name the login of an operator with --command-config FILE"
+        "\nNothing was changed. Provide an operator's credentials with --command-config FILE"
     } else {
         ""
     }
@@ -124,9 +123,8 @@ pub enum OperateError {
     },
     /// Another program, or another version.
     #[error(
-        "{server} is not the listener of a truemirror of this version: {source}\n\
-         Give --server the address of listener.bind (port 9494 by default), not that of a Kafka \
-         broker."
+        "{server} is not a compatible truemirror listener: {source}\n\
+         Set --server to the listener.bind address (port 9494 by default), not to a Kafka broker."
     )]
     NotOurs {
         /// The address.
@@ -167,10 +165,12 @@ pub enum OperateError {
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// `stop` or `switch` without a terminal and without `--yes`.
-    #[error("Nothing was changed: there is no terminal for the confirmation. To go on, add --yes")]
+    #[error(
+        "Nothing was changed: cannot ask for confirmation without a terminal. To proceed, add --yes"
+    )]
     NoConsent,
     /// A failover now would lose more than the command line allows.
-    #[error("a failover now would lose too much, or an unknown number of records: {0}")]
+    #[error("the loss from a failover is unknown or exceeds your limit: {0}")]
     AboveLimit(String),
     /// The command line does not say which mirror it means.
     #[doc(hidden)]
@@ -238,7 +238,7 @@ pub(super) fn decode_report<T: DeserializeOwned>(
     serde_json::from_slice(json).map_err(|error| OperateError::Refused {
         what: what.to_owned(),
         code: ErrorCode::CORRUPT_MESSAGE,
-        message: Some(format!("the report of {} cannot be read: {error}", listener.server).into()),
+        message: Some(format!("cannot parse the report from {}: {error}", listener.server).into()),
     })
 }
 

@@ -179,12 +179,12 @@ impl Description<'_> {
             let configs = restored_configs(topic);
             if self.flags.verbose && !configs.is_empty() {
                 line(&format!(
-                    "configs set back at a switch or a failover: {configs}"
+                    "configs restored on switch or failover: {configs}"
                 ));
             }
             if topic.write_denied {
                 line(
-                    "read-only while mirrored: an ACL denies Write to all users except super users",
+                    "read-only while mirrored: an ACL denies Write to all users except superusers",
                 );
             }
             if topic.records_after_stop > 0 {
@@ -193,7 +193,7 @@ impl Description<'_> {
                     producers: topic.producers_after_stop.iter().map(Into::into).collect(),
                 };
                 line(&format!(
-                    "WARNING: {}; truemirror does not copy them",
+                    "WARNING: {}; truemirror does not mirror them",
                     writes.in_words(clusters.source, "switch or failover")
                 ));
                 let recover = with_command("truemirror recover", &row.mirror.mirror_name, name);
@@ -204,7 +204,7 @@ impl Description<'_> {
             }
             if let Some(rescue_topic) = self.rescue_topic(row) {
                 line(&format!(
-                    "records that only {} had were saved in the topic {rescue_topic}",
+                    "records that existed only on {} were saved to the topic {rescue_topic}",
                     clusters.destination
                 ));
             }
@@ -312,7 +312,7 @@ fn verified(partition: &DescribedMirrorPartition) -> String {
         0 => "<0.01%".to_owned(),
         share => format!("{}%", f64::from(share) / 100.0),
     };
-    format!("{share} checked, equal ({} ago)", coarse_age.join(" "))
+    format!("{share} checked, identical ({} ago)", coarse_age.join(" "))
 }
 
 /// The held configs of a topic, with the values that they get when the topic is stopped.
@@ -337,7 +337,7 @@ fn repair_of(row: &Row<'_>) -> Option<Reason> {
 fn reason(row: &Row<'_>) -> String {
     match repair_of(row) {
         Some(repair) if repair.is_repaired_unaided() => {
-            return "the repair runs by itself".to_owned();
+            return "the repair runs automatically".to_owned();
         }
         Some(repair) => return reason_text::encode(&repair),
         None => {}
@@ -352,7 +352,7 @@ fn reason(row: &Row<'_>) -> String {
         parts.push(retry_text(row));
     } else if partition.undecided_records > 0 {
         parts.push(format!(
-            "{} records wait for open transactions of the source",
+            "{} records are waiting for open transactions on the source",
             count(partition.undecided_records).unwrap_or_default()
         ));
     }
@@ -378,7 +378,7 @@ fn retry_text(row: &Row<'_>) -> String {
 }
 
 fn waits_for_recover(mirror: &str, topic: &str) -> String {
-    with_command("waits for truemirror recover", mirror, topic)
+    with_command("waiting for truemirror recover", mirror, topic)
 }
 
 fn summary(rows: &[Row<'_>]) -> String {
@@ -471,7 +471,7 @@ fn failure_table(rows: &[Row<'_>]) -> String {
 /// One line, with its line feed, for a process that did not respond.
 pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
     format!(
-        "process {} did not answer, offsets of its partitions are missing: {}\n",
+        "process {} did not respond, so the offsets of its partitions are missing: {}\n",
         unresponsive.member.sidecar, unresponsive.why
     )
 }
@@ -484,7 +484,7 @@ pub(super) fn silent_source(mirror: &DescribedMirror, source: &str) -> Option<St
 
     let name = &mirror.mirror_name;
     Some(match &mirror.error_message {
-        Some(message) => format!("mirror {name}: {source} does not answer: {message}\n"),
+        Some(message) => format!("mirror {name}: {source} is unreachable: {message}\n"),
         None => format!("mirror {name}: still connecting to {source}\n"),
     })
 }
@@ -515,7 +515,7 @@ mod tests {
             ..base()
         };
         for (partition, wanted) in [
-            (failed("[recreating] x"), "the repair runs by itself"),
+            (failed("[recreating] x"), "the repair runs automatically"),
             (failed("[repair-waits] x"), "[repair-waits] x"),
             (
                 DescribedMirrorPartition {
@@ -524,7 +524,7 @@ mod tests {
                     retry_attempt: -1,
                     ..base()
                 },
-                "foreign writer; waits for truemirror recover --mirror m --topics t",
+                "foreign writer; waiting for truemirror recover --mirror m --topics t",
             ),
             (
                 DescribedMirrorPartition {
@@ -542,7 +542,7 @@ mod tests {
                     undecided_records: 1_234,
                     ..base()
                 },
-                "1,234 records wait for open transactions of the source",
+                "1,234 records are waiting for open transactions on the source",
             ),
             (
                 DescribedMirrorPartition {
@@ -556,7 +556,7 @@ mod tests {
                     state_value: "PAUSED".into(),
                     ..base()
                 },
-                "until truemirror resume",
+                "paused until you run truemirror resume",
             ),
         ] {
             let (mirror, topic) = named("m", "t");

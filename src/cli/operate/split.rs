@@ -61,7 +61,7 @@ pub(super) fn warning(
             all: false,
         };
         lines.push(format!(
-            "The same applications use {}. To move them together, run: {}\n",
+            "The same applications also use {}. To move the topics together, run: {}\n",
             abridged(&Vec::from_iter(left_out), NAMED_TOPICS),
             clusters.command("switch", &whole_sets)
         ));
@@ -70,7 +70,10 @@ pub(super) fn warning(
 }
 
 pub(super) fn unknown(cause: &str) -> String {
-    format!("WARNING: it is unknown which applications this switch splits: {cause}\n")
+    format!(
+        "WARNING: truemirror cannot tell whether this switch splits an application across the \
+         clusters: {cause}\n"
+    )
 }
 
 #[cfg(test)]
@@ -101,8 +104,8 @@ mod tests {
         assert_eq!(
             warning_for(&["orders"]),
             "WARNING: group report (idle) also reads payments, which this switch leaves on eu\n\
-             The same applications use payments. To move them together, run: truemirror switch \
-             --to us --topics 'orders,payments'\n"
+             The same applications also use payments. To move the topics together, run: truemirror \
+             switch --to us --topics 'orders,payments'\n"
         );
     }
 

@@ -105,7 +105,7 @@ async fn verdicts_of_process(
     let listener = &nearest.listener;
     if nearest.report.mirrors.is_empty() {
         return Err(OperateError::Elsewhere(format!(
-            "{} is no truemirror of version 0.3.0 or later",
+            "{} is not truemirror 0.3.0 or later",
             listener.server
         )));
     }
@@ -149,7 +149,7 @@ fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
 
     let (example, reason) = slow.first()?;
     let partitions = counted(slow.len(), "partition");
-    let text = format!("the lag grows in {partitions}, such as {example}");
+    let text = format!("the lag is growing in {partitions}, such as {example}");
     Some(Finding::new(
         Severity::Task,
         Code::SlowTransactions,
@@ -214,7 +214,9 @@ impl Status {
     fn text(&self) -> String {
         let mut parts = Vec::new();
         if let Some(error) = &self.process_error {
-            parts.push(format!("{error}\nThis status comes from the state topics."));
+            parts.push(format!(
+                "{error}\nThis status was read directly from the state topics."
+            ));
         }
 
         let conflict = self
@@ -248,10 +250,11 @@ impl Status {
         let findings = self.findings();
         parts.extend(paragraphs(findings.iter().copied().take(SHOWN_FINDINGS)));
         match findings.len() {
-            0 => parts.push("Nothing to do.".to_owned()),
+            0 => parts.push("No action needed.".to_owned()),
             1..=SHOWN_FINDINGS => {}
             count => parts.push(format!(
-                "There are {count} findings. To see all: truemirror status --json"
+                "There are {count} findings in total. To see all of them, run: truemirror status \
+                 --json"
             )),
         }
 
@@ -283,7 +286,13 @@ fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String
 fn finding_row(finding: &Finding) -> String {
     let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
     let text = format!("{fact} [{}]\n{details}", finding.code);
-    labelled(&finding.severity.name().to_uppercase(), &text)
+    let label = match finding.severity {
+        Severity::Obstacle => "BLOCKER",
+        Severity::Wait => "WAITING",
+        Severity::Task => "ACTION",
+        Severity::Note => "NOTE",
+    };
+    labelled(label, &text)
 }
 
 #[cfg(test)]
@@ -297,9 +306,9 @@ mod tests {
             Finding::new(Severity::Wait, Code::NotCopied, "c", "start"),
         ];
         let lines = [
-            "OBSTACLE  a [no-process]",
+            "BLOCKER   a [no-process]",
             "          b",
-            "WAIT      c [not-copied]",
+            "WAITING   c [not-copied]",
             "  to do   start",
         ];
         assert_eq!(paragraphs(&findings), [lines.join("\n")]);
@@ -308,10 +317,10 @@ mod tests {
     #[test]
     fn the_worst_finding_gives_the_exit_code_and_all_fit_on_a_screen() {
         for (severity, code, words) in [
-            (Severity::Note, 0, "would work now"),
-            (Severity::Task, 4, "would work now"),
-            (Severity::Wait, 1, "would have to wait"),
-            (Severity::Obstacle, 1, "would be refused"),
+            (Severity::Note, 0, "is ready"),
+            (Severity::Task, 4, "is ready"),
+            (Severity::Wait, 1, "is not ready yet"),
+            (Severity::Obstacle, 1, "is blocked"),
         ] {
             let findings = vec![Finding::new(severity, Code::RescueTopic, "text", "remedy"); 2_000];
             let status = Status::new(

@@ -28,8 +28,9 @@ use super::writable::WritableWait;
 use super::{epochs, findings};
 use crate::exit;
 
-const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it \
-                               has auto.offset.reset=earliest.\n";
+/// The page covers the risks that truemirror cannot detect.
+const CHECKLIST: &str =
+    "To avoid skipped records, go through docs/runbook/source-down.md#5-check-the-applications\n";
 
 const LEFT_BEHIND: &str =
     "WARNING: the failover leaves records or topics behind. To see them, run: truemirror status\n";
@@ -199,7 +200,7 @@ impl TopicCommand<'_> {
             let count = outcome.topics.len() + resolved.left_out.len();
             self.output.say(&self.clusters.nothing_to_do(count))?;
             if self.clusters.is_other_site_silent() {
-                self.output.say("The failover is recorded.\n")?;
+                self.output.say("The failover has been recorded.\n")?;
             }
             true
         } else {
@@ -299,7 +300,8 @@ impl TopicCommand<'_> {
                 what,
                 code: ErrorCode::UNSUPPORTED_VERSION,
                 message: Some(
-                    "the failover goes on, but the process does not know --abandon-source".into(),
+                    "the failover continues, but the process does not support --abandon-source"
+                        .into(),
                 ),
             }),
         }
@@ -324,9 +326,9 @@ impl TopicCommand<'_> {
             destination,
         } = self.clusters.names();
         format!(
-            "{UNCOPIED_GROUPS}{RESTART}\n{}\
-             Start no client at {destination} before the topics are writable.\n\
-             To wait for that and see which records stay at {source}, run: {}\n",
+            "{CHECKLIST}{RESTART}\n\
+             {}Do not start clients on {destination} until the topics are writable.\n\
+             To wait for that and see which records were left on {source}, run: {}\n",
             self.clusters.address(),
             self.repeat_command(flags)
         )
@@ -370,7 +372,7 @@ impl TopicCommand<'_> {
         let has_failed_over = !stopping.is_needless || results.source().is_some();
         let positions = search.positions(topics);
         if has_failed_over && is_writable {
-            eprint(&(positions.text(&results.copy_ends()) + UNCOPIED_GROUPS))?;
+            eprint(&(positions.text(&results.copy_ends()) + CHECKLIST))?;
         }
         if flags.json {
             let json = results.json(self.mirror, is_writable, positions);

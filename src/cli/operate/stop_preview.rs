@@ -160,7 +160,7 @@ impl<'p> Preview<'p> {
             consent.obtain(&act)?;
         } else if command.clusters.is_other_site_silent() {
             eprint(&format!(
-                "This command records a new failover, so that {} keeps its records when {} is \
+                "This command records a new failover, so that {} keeps its records when {} comes \
                  back.\n",
                 names.destination, names.source
             ))?;
@@ -250,7 +250,10 @@ impl<'p> Preview<'p> {
     fn show_forecast(&self) -> Result<(), OperateError> {
         if let Err(reason) = &self.forecast {
             // The exit code has the result if standard error is closed.
-            eprint(&format!("no forecast of a failover: {reason}\n")).ok();
+            eprint(&format!(
+                "cannot estimate the loss from a failover: {reason}\n"
+            ))
+            .ok();
         }
         let names = self.command.clusters.names();
         let text = self

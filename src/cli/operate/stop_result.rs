@@ -84,7 +84,7 @@ impl Results {
         loop {
             let results = match Self::request_once(&listener, mirror, &topics).await {
                 Ok(Some(results)) => results,
-                Ok(None) => return Self::failed("the process has an older version".to_owned()),
+                Ok(None) => return Self::failed("the process runs an older version".to_owned()),
                 Err(error) => Self::failed(error.first_line()),
             };
             if results.error.is_none() || Instant::now() >= deadline {
@@ -115,7 +115,7 @@ impl Results {
             }
             match described.stop.into_note().result {
                 Some(result) => results.topics.extend([(name, result)]),
-                None => results.error = Some(format!("topic {name} has none yet")),
+                None => results.error = Some(format!("topic {name} has no result yet")),
             }
         }
         Ok(Some(results))
@@ -158,7 +158,8 @@ impl Results {
     pub(super) fn expect(&mut self, ended_copies: &[Arc<str>]) {
         let mut names = ended_copies.iter();
         if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {
-            let error = format!("the process that has failed over topic {name} has recorded none");
+            let error =
+                format!("the process that failed over topic {name} did not record a result");
             self.error.get_or_insert(error);
         }
     }
@@ -172,9 +173,9 @@ impl Results {
     pub(super) fn summary(&self, clusters: &Clusters) -> String {
         let names = clusters.names();
         let contact = match self.source() {
-            Some(SourceAtEnd::Listed) => "has answered",
-            Some(SourceAtEnd::Hindered) => "is alive, but truemirror cannot read it",
-            Some(SourceAtEnd::Silent) => "did not answer",
+            Some(SourceAtEnd::Listed) => "was reachable",
+            Some(SourceAtEnd::Hindered) => "is up, but truemirror cannot read from it",
+            Some(SourceAtEnd::Silent) => "was unreachable",
             None => return String::new(),
         };
 
@@ -188,7 +189,7 @@ impl Results {
         };
         let source = names.source;
         let mut lines = vec![format!(
-            "{}{source} {contact}; left at {source}: {left}",
+            "{}{source} {contact}. Left behind on {source}: {left}",
             clusters.prefix()
         )];
 
@@ -201,7 +202,7 @@ impl Results {
         if let more @ 1.. = worst.len().saturating_sub(NAMED_PARTITIONS) {
             let more = counted(more, "more partition");
             lines.push(format!(
-                "  {more}; repeat the command with --json to see all"
+                "  {more}; run the command again with --json to see all"
             ));
         }
         lines.join("\n") + "\n"
@@ -215,19 +216,19 @@ impl Results {
         let mut text = String::new();
         if let Some(error) = &self.error {
             text.push_str(&format!(
-                "WARNING: the result of the failover is unknown, so {destination} can lack \
-                 records: {error}\n  To see the result, run: truemirror status\n"
+                "WARNING: the result of the failover is unknown, so {destination} may be missing \
+                 records: {error}\n  \
+                 To see the result, run: truemirror status\n"
             ));
-        }
-        if self.source() == Some(SourceAtEnd::Silent) {
-            text.push_str(&dead_source_warning(names));
         }
 
         let short_topics = self.topics.values().filter(|result| result.falls_short());
-        if let count @ 1.. = short_topics.count() {
+        if self.source() == Some(SourceAtEnd::Silent) {
+            text.push_str(&dead_source_warning(names));
+        } else if let count @ 1.. = short_topics.count() {
             text.push_str(&format!(
-                "WARNING: {source} can have records of {} that {destination} lacks, so do not \
-                 wipe its disks.\n",
+                "WARNING: do not wipe the disks of {source}. It may have records in {} that are \
+                 missing on {destination}.\n",
                 counted(count, "topic")
             ));
         }
@@ -258,9 +259,9 @@ impl Results {
         let owed = Count::up_to(owed.fold(0, i64::saturating_add));
         (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
             format!(
-                "{destination} is writable, but incomplete: {source} answers, and has records from \
-                 before the failover that were not copied ({owed}).\n\
-                 Decide about them before you start the clients at {destination}."
+                "{destination} is writable but incomplete: {source} is reachable and has records \
+                 from before the failover that were not mirrored ({owed}).\n\
+                 Decide what to do with them before you start the clients on {destination}."
             )
         })
     }
@@ -301,13 +302,8 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
         destination,
     } = names;
     format!(
-        "WARNING: {source} does not answer, so {destination} can lack its newest records, \
-         partitions and topics.\n  \
-         A transaction can be in only some of its partitions: check the results of exactly-once \
-         applications.\n  \
-         Consumers get their last records again, and the newest groups have no commits.\n  \
-         If an application wrote to a topic or partition that {destination} lacks, move its group \
-         back to redo that work.\n"
+        "WARNING: do not wipe the disks of {source}. Its latest records, consumer offsets and \
+         topics may be missing on {destination}.\n"
     )
 }
 
@@ -328,21 +324,21 @@ fn partition_line(partition: &NamedPartition<'_>) -> String {
     } = partition;
 
     let mut line = format!(
-        "  {topic}-{index} ends at offset {} and lacks {}",
+        "  {topic}-{index} ends at offset {} and is missing {}",
         stopped.end_offset,
         stopped.loss().amount()
     );
     line.push_str(match stopped.ending {
         Ending::CaughtUp if stopped.most_records > Some(0) => ", written during the failover",
         Ending::Halted => "; it was PAUSED or FAILED",
-        Ending::GivenUp => "; the log of truemirror has the cause",
-        Ending::Unreported => "; its process has not reported",
-        Ending::Uncopied => "; it was not being copied",
+        Ending::GivenUp => "; see the truemirror log for the cause",
+        Ending::Unreported => "; its process has not reported a result",
+        Ending::Uncopied => "; it was not being mirrored",
         Ending::CaughtUp | Ending::SourceSilent => "",
     });
     if let Ok(count @ 1..) = usize::try_from(stopped.open_transactions) {
         let transactions = counted(count, "open transaction");
-        line.push_str(&format!("; the copy leaves out {transactions}"));
+        line.push_str(&format!("; not mirrored: {transactions}"));
     }
     if let Some(offsets) = stopped.unconfirmed {
         line.push_str(&format!(
@@ -403,9 +399,9 @@ mod tests {
         assert_eq!(
             [lines[0], lines[1], lines[6]],
             [
-                "eu has answered; left at eu: 55 records",
-                "  orders-2 ends at offset 100 and lacks 40 records; it was PAUSED or FAILED",
-                "  1 more partition; repeat the command with --json to see all",
+                "eu was reachable. Left behind on eu: 55 records",
+                "  orders-2 ends at offset 100 and is missing 40 records; it was PAUSED or FAILED",
+                "  1 more partition; run the command again with --json to see all",
             ]
         );
     }

@@ -75,9 +75,8 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
         // The switch has ended, and the process that gave the verdict has not read this yet.
         if ended_at.get_or_insert_with(Instant::now).elapsed() >= CLUSTER_TIMEOUT {
             eprint(&format!(
-                "{}the last switch has ended, but the process at {} still shows it as \
-                 running. Nothing was changed. Read the log of that process, and repeat the \
-                 command.\n",
+                "{}the last switch has completed, but the process at {} still shows it as running. \
+                 Nothing was changed. Check the log of that process and try again.\n",
                 target.clusters.prefix(),
                 target.server.server
             ))?;
@@ -167,7 +166,7 @@ impl SwitchCommand<'_> {
             }
 
             if let Some(obstacle) = &result.obstacle {
-                eprint(&format!("{prefix}the switch is refused: {obstacle}\n"))?;
+                eprint(&format!("{prefix}the switch is blocked: {obstacle}\n"))?;
                 self.consent.ensure_possible()?;
                 return Ok(false);
             }
@@ -184,7 +183,7 @@ impl SwitchCommand<'_> {
                 ", and the"
             };
             eprint(&format!(
-                "The switch makes {destination} active{whose} clients must leave {source}.\n"
+                "The switch makes {destination} active{whose} clients must move off {source}.\n"
             ))?;
             self.consent.obtain(&format!("switch to {destination}"))?;
             result = self.send(Request::Switch).await?;
@@ -217,9 +216,9 @@ impl SwitchCommand<'_> {
         let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_obstacle);
         let (waits, warnings): (Vec<_>, Vec<_>) =
             others.into_iter().partition(Finding::is_awaited_by_switch);
-        eprint(&findings::warnings(&warnings))?;
+        eprint(&findings::warnings_and_notes(warnings))?;
         for wait in waits {
-            print(&format!("A switch has to wait: {}\n", wait.text))?;
+            print(&format!("Not ready to switch yet: {}\n", wait.text))?;
         }
         let Some(first) = obstacles.first() else {
             return Ok(true);
@@ -229,12 +228,12 @@ impl SwitchCommand<'_> {
         }
 
         let prefix = self.clusters.prefix();
-        let label = format!("{prefix}the switch is refused: ");
+        let label = format!("{prefix}the switch is blocked: ");
         eprint(&findings::labelled(&label, &obstacles))?;
 
         let clients = if verdict.is_source_active {
             format!(
-                ", and the clients of mirrored topics stay at {}.",
+                ", and the clients of mirrored topics stay on {}.",
                 self.clusters.names().source
             )
         } else {
@@ -308,9 +307,12 @@ impl SwitchCommand<'_> {
                 counted(result.topics.len(), "topic")
             )
         } else if self.flags.dry_run {
-            format!("The switch to {destination} is running (dry run, nothing was changed)")
+            format!("A switch to {destination} is in progress (dry run, nothing was changed)")
         } else {
-            format!("Following the running switch to {destination}, with the flags of its start")
+            format!(
+                "Following the switch to {destination} that is already in progress, with its \
+                 original options"
+            )
         };
         print(&(line + "\n"))?;
         if self.flags.dry_run {
@@ -350,8 +352,8 @@ impl SwitchCommand<'_> {
         waits.retain(Finding::is_awaited_by_switch);
         eprint(&findings::warnings(&waits))?;
         eprint(&format!(
-            "{}not switched, because the copy has not begun: {}\n\
-             Keep these clients at {}, follow the WARNING, and repeat the command.\n",
+            "{}not switched, because mirroring has not started: {}\n\
+             Keep these clients on {}, resolve the WARNING, and try again.\n",
             self.clusters.prefix(),
             abridged(&Vec::from_iter(due), NAMED_TOPICS),
             self.clusters.names().source
@@ -389,7 +391,9 @@ impl SwitchCommand<'_> {
             return Err(OperateError::Refused {
                 what,
                 code: ErrorCode::UNSUPPORTED_VERSION,
-                message: Some("a process does not know switch; upgrade all processes first".into()),
+                message: Some(
+                    "a process does not support switch; upgrade all processes first".into(),
+                ),
             });
         }
         if !is_running(&result) && result.topics.is_empty() && result.stopped.is_empty() {

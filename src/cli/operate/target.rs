@@ -185,11 +185,12 @@ fn only_match(
     }
 
     if verdicts.is_empty() {
-        let text = "the process has an older version, which needs --mirror and does not know --to";
+        let text =
+            "the process runs an older version, which requires --mirror and does not support --to";
         return Err(OperateError::Choice(text.to_owned()));
     }
 
-    let mut text = "the command must mean exactly one of these directions:".to_owned();
+    let mut text = "specify exactly one of these directions:".to_owned();
     for verdict in verdicts {
         let flags = if choice.moves_clients() {
             verdict.flags_for_all()
@@ -218,10 +219,10 @@ fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), Operat
         let are_clients_at_source =
             verdict.source.active_topics > 0 && verdict.destination.active_topics == 0;
         let text = if are_clients_at_source {
-            format!("{to} does not answer, so the clients stay at {from}")
+            format!("{to} is unreachable, so the clients stay on {from}")
         } else {
             format!(
-                "{to} does not answer. To move the clients to {from}, run: truemirror failover \
+                "{to} is unreachable. To move the clients to {from}, run: truemirror failover \
                  {flags}"
             )
         };
@@ -232,9 +233,9 @@ fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), Operat
     }
 
     eprint(&format!(
-        "{to} was active when it last heard of {from}, which does not answer.\n\
-         If {from} has taken over since, both stay writable when it is back, and truemirror status \
-         shows a conflict.\n"
+        "{to} was active when it last had contact with {from}, which is now unreachable.\n\
+         If {from} has become active since then, both will be writable when it comes back, and \
+         truemirror status will show a conflict.\n"
     ))
 }
 
@@ -261,8 +262,10 @@ async fn find_process(
 
     let site = &verdict.destination.name;
     let repeat = match choice {
-        Choice::Nearest | Choice::Named | Choice::Move { .. } => "repeat this command".to_owned(),
-        Choice::Active => format!("repeat this command with --mirror {mirror}"),
+        Choice::Nearest | Choice::Named | Choice::Move { .. } => {
+            "run this command again".to_owned()
+        }
+        Choice::Active => format!("run this command again with --mirror {mirror}"),
     };
     let has_sites = route
         .config
@@ -276,18 +279,18 @@ async fn find_process(
 
     let text = match processes {
         Some([process, ..]) => format!(
-            "This command needs truemirror at {site}, and this host does not reach its listener \
-             {}.\nGo to its host {}, and {repeat}",
+            "This command needs truemirror at {site}, but this host cannot reach its listener {}.\n\
+             Log in to its host {}, and {repeat}",
             process.listener, process.host
         ),
         Some([]) => format!(
-            "truemirror does not run at {site}. Start it there, and then {repeat}: truemirror \
+            "truemirror is not running at {site}. Start it there before you {repeat}: truemirror \
              run{site_flag}"
         ),
         None => {
             format!(
-                "This command needs truemirror at {site}, which this host does not reach.\n\
-             Go to one of its hosts, and {repeat}"
+                "This command needs truemirror at {site}, which this host cannot reach.\n\
+                 Log in to one of its hosts, and {repeat}"
             )
         }
     };

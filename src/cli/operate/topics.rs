@@ -12,8 +12,8 @@ use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic};
 pub struct TopicArgs {
     /// Names, or regular expressions for whole names, separated by commas; repeatable
     ///
-    /// A text with only the characters of topic names (a-z A-Z 0-9 . _ -) is a name. Any other text
-    /// is a regular expression. An expression skips topics that the command would not change.
+    /// A value that contains only the characters of topic names (a-z A-Z 0-9 . _ -) is a name.
+    /// Anything else is a regular expression, which skips topics that the command would not change.
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// All topics of the mirror that the command would change

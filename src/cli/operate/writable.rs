@@ -65,7 +65,7 @@ impl Delay {
             causes.push(match cause.reason {
                 Some(reason) => format!("{}: {reason}", cause.subject()),
                 None if cause.state == PartitionState::Stopping.name() => format!(
-                    "{}: waiting for the last records of {source}",
+                    "{}: waiting for the remaining records from {source}",
                     cause.subject()
                 ),
                 None => cause.subject(),
@@ -81,7 +81,7 @@ impl Delay {
         if causes.is_empty() && !held.is_empty() {
             causes.push(in_state(
                 &held,
-                "waiting for the configs and ACLs of a writable topic",
+                "waiting for the topic's configs and ACLs to be restored",
             ));
         }
         (!causes.is_empty()).then_some(Self {
@@ -142,14 +142,14 @@ impl WritableWait<'_> {
             if waited >= self.server.timeout {
                 let time = format!("after {}", humantime::format_duration(self.server.timeout));
                 let advice = format!(
-                    "truemirror goes on without this command. To wait again, run: {}",
+                    "truemirror continues in the background. To wait again, run: {}",
                     self.repeat_command
                 );
                 self.explain(&delay, &time, advice)?;
                 return Ok(false);
             }
             if waited >= SHORT_WAIT && !has_explained {
-                let advice = "This command keeps waiting. For remedies, run: truemirror status";
+                let advice = "Still waiting. To see what you can do, run: truemirror status";
                 self.explain(&delay, "yet", advice.to_owned())?;
                 has_explained = true;
             }
@@ -161,7 +161,7 @@ impl WritableWait<'_> {
     pub(super) async fn unfinished_text(&self) -> Option<String> {
         let delay = self.request_delay().await.ok()??;
         Some(format!(
-            "{}an earlier command has not made {} writable yet, so start no client there:\n{}",
+            "{}an earlier command has not made {} writable yet, so do not start clients there:\n{}",
             self.clusters.prefix(),
             self.clusters.names().destination,
             delay.lines()
@@ -199,8 +199,10 @@ impl WritableWait<'_> {
         } = self.clusters.names();
         let advice = if delay.awaits_source && self.may_abandon_source {
             format!(
-                "The failover goes on, and waits up to {} s for each answer of {source}.\n\
-                 To give up the last records of {source} now, run: {} --abandon-source",
+                "The failover is in progress, and waits up to {} s for each response from \
+                 {source}.\n\
+                 To stop waiting and leave the remaining records on {source}, run: {} \
+                 --abandon-source",
                 RECORDS.as_secs(),
                 self.repeat_command
             )
@@ -209,7 +211,7 @@ impl WritableWait<'_> {
         };
 
         eprint(&format!(
-            "{}{destination} is not writable {time}, so start no client there:\n{}{advice}\n",
+            "{}{destination} is not writable {time}, so do not start clients there:\n{}{advice}\n",
             self.clusters.prefix(),
             delay.lines()
         ))

@@ -39,13 +39,13 @@ enum JobError {
     #[error(transparent)]
     Unwritable(#[from] Unwritable),
     #[error(
-        "the topic at {0} is not the active one any more; repeat the command. Records that were \
-         sent there and not copied come into a new rescue topic"
+        "the topic is no longer active on {0}; run the command again. Records that were sent there \
+         but not mirrored will be saved to a new rescue topic"
     )]
     TargetChanged(Arc<str>),
-    #[error("the rescue topics of the topic have changed meanwhile; repeat the command")]
+    #[error("the topic's rescue topics changed during the replay; run the command again")]
     RescueTopicsChanged,
-    #[error("cannot name the keys that have raced; repeat the command")]
+    #[error("cannot list the keys that were written concurrently; run the command again")]
     Output(#[source] io::Error),
 }
 

@@ -31,7 +31,7 @@ use crate::operate::TopicArgs;
 pub struct ReplayArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Only this mirror of the configuration. In a pair, both names mean both directions
+    /// Only this mirror of the configuration. In a pair, either name covers both directions
     #[arg(long, short, value_name = "NAME")]
     pub mirror: Option<String>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub struct ReplayArgs {
     /// Print JSON instead of text
     #[arg(long)]
     pub json: bool,
-    /// Also send to a compacted topic in which an old value could replace a newer one
+    /// Replay into a compacted topic even if an old value could overwrite a newer one
     #[arg(long)]
     pub risk_old_values: bool,
 }
@@ -56,15 +56,15 @@ pub(crate) enum ReplayCommandError {
     #[error(transparent)]
     UnknownMirror(#[from] UnknownMirror),
     #[error(
-        "this command writes records to the active cluster. There is no terminal for the \
-         confirmation: add --yes to go on, or --dry-run to see the effect."
+        "this command writes records to the active cluster, and cannot ask for confirmation \
+         without a terminal. Add --yes to proceed, or --dry-run for a preview."
     )]
     NoConsent,
-    #[error("no rescue topic belongs to {0}. To see the rescue topics, run: truemirror status")]
+    #[error("there is no rescue topic for {0}. To see the rescue topics, run: truemirror status")]
     NoRescueTopic(Arc<str>),
     #[error(
-        "{cluster} has late records that are in no rescue topic yet: {offsets}\n\
-         To get the steps that bring them over, run: truemirror status"
+        "{cluster} has late writes that are not in a rescue topic yet: {offsets}\n\
+         For the steps to recover them, run: truemirror status"
     )]
     NotRescued { cluster: String, offsets: String },
     #[error(transparent)]
@@ -322,7 +322,9 @@ async fn run_jobs(jobs: &[Job<'_>], mode: Mode) -> Vec<Row> {
         let topic = &job.rescue.topic;
         let mut outcome = Outcome::default();
         let ending = if job.replay.is_ok() && failed_topics.contains(topic) {
-            Ending::Failed("it waits for an older rescue topic of its topic".to_owned())
+            Ending::Failed(
+                "an older rescue topic of the same topic must be replayed first".to_owned(),
+            )
         } else {
             job.run(mode, &mut outcome).await
         };

@@ -13,21 +13,14 @@ use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
 
-/// The warnings about every record that is sent.
-const WARNINGS: [&str; 3] = [
-    "Each record arrives once only for consumers with isolation.level=read_committed. Others also \
-     see the records of a transaction that a kill or an error has aborted.",
-    "Producers may have sent some of these records again after the failover, and applications \
-     write lost output again when they process its input. truemirror cannot recognise these \
-     records, so they are there twice.",
-    "If the records have schema ids, an id from shortly before the failover can mean another \
-     schema now.",
-];
+/// truemirror cannot detect either case, so this is the one warning of every replay.
+const DUPLICATES: &str = "Consumers see a record twice if its producer resent it, or if a replay \
+                          is interrupted and they do not use read_committed.";
 
 const DELETE_WHOLE: &str =
-    "The active cluster has all records of these rescue topics. To delete them:";
-const DELETE_DOUBTFUL: &str = "WARNING: If their topic is compacted, these rescue topics can have \
-     the only copy of a value. Read them before you delete them:";
+    "The active cluster now has all records from these rescue topics. To delete them, run:";
+const DELETE_DOUBTFUL: &str = "These rescue topics may have the only copy of a skipped value. \
+                               Review them before you delete them:";
 
 /// The result for one rescue topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,9 +74,8 @@ impl Row {
         let mut warnings = Vec::new();
         if outcome.superseded > 0 {
             warnings.push(format!(
-                "{topic} is compacted, and each key keeps the value that the active cluster has \
-                 got meanwhile. If both clusters took writes, the value that is left out can be the \
-                 newer one. Only {} has it, so read that topic before you delete it.",
+                "{topic} is compacted, so keys that were written on the active cluster keep their \
+                 values. If both clusters took writes, a skipped value in {} may be the newer one.",
                 self.rescue.topic
             ));
         }
@@ -96,20 +88,26 @@ impl Row {
         }
         if let Some(cause) = &outcome.missing_receipt {
             warnings.push(format!(
-                "Only the active cluster has the proof that {} is replayed: {cause}. Delete this \
+                "Only the active cluster knows that {} has been replayed: {cause}. Delete this \
                  rescue topic as soon as the standby has the records.",
                 self.rescue.topic
             ));
         }
         if outcome.is_computed_again {
             warnings.push(format!(
-                "{topic} already had most of the first rescued records again. An application has \
-                 probably computed them again, so a replay duplicates them."
+                "{topic} already contained most of the sampled records. An application has \
+                 probably produced them again, so a replay duplicates them."
+            ));
+        }
+        if outcome.may_have_schema_ids {
+            warnings.push(format!(
+                "{topic} seems to use a schema registry. A schema id from shortly before the \
+                 failover may now refer to a different schema."
             ));
         }
         if outcome.gets_first_markers {
             warnings.push(format!(
-                "{topic} shows no transactions so far, and a replay writes transaction markers. \
+                "{topic} has no transactions so far, and a replay writes transaction markers. \
                  kafka-go, and kafka-python before 2.1, deliver each marker as a binary message: \
                  docs/reference/clients.md"
             ));
@@ -117,19 +115,19 @@ impl Row {
         if outcome.gets_new_timestamps {
             warnings.push(format!(
                 "{topic} has message.timestamp.type=LogAppendTime, so the broker replaces the \
-                 timestamps of the originals."
+                 original timestamps."
             ));
         }
         if outcome.not_compared > 0 {
             warnings.push(format!(
-                "{topic} begins behind the old offsets of {}. If it has had them before, consumers \
-                 get them twice.",
+                "{topic} now starts after the original offsets of {}. If it contained them \
+                 earlier, consumers will receive them twice.",
                 counted(outcome.not_compared, "record")
             ));
         }
         for doubt in &outcome.accepted_doubts {
             warnings.push(format!(
-                "An old value can replace a newer one in {topic}: {doubt}."
+                "An old value may overwrite a newer one in {topic}: {doubt}."
             ));
         }
         warnings
@@ -140,12 +138,12 @@ impl Row {
         let mut lines = Vec::new();
         if outcome.done_before > 0 {
             let count = counted(outcome.done_before.unsigned_abs(), "record");
-            lines.push(format!("earlier calls have dealt with {count}"));
+            lines.push(format!("earlier runs already handled {count}"));
         }
 
         let active = self.active.as_deref().unwrap_or_default();
         let sent = format!(
-            "{} to {} at {active}",
+            "{} to {} on {active}",
             counted(outcome.sent, "record"),
             self.topic
         );
@@ -157,21 +155,24 @@ impl Row {
         }
 
         let kept_keys = format!(
-            "{active} has its own values for their keys (number of keys: {})",
-            outcome.kept_keys
+            "{active} has its own values for their {}",
+            counted(outcome.kept_keys, "key")
         );
         for (count, cause) in [
-            (outcome.already_there, "they are at their old offsets"),
+            (
+                outcome.already_there,
+                "they are already at their original offsets",
+            ),
             (outcome.rescued_twice, "they were rescued twice"),
             (outcome.superseded, &kept_keys),
         ] {
             if count > 0 {
-                lines.push(format!("left out {}: {cause}", counted(count, "record")));
+                lines.push(format!("skipped {}: {cause}", counted(count, "record")));
             }
         }
         lines.extend(outcome.first_superseded.iter().map(|record| {
             format!(
-                "  one is at offset {} of partition {} of this rescue topic",
+                "  for example, offset {} of partition {} of this rescue topic",
                 record.offset, record.partition
             )
         }));
@@ -180,7 +181,7 @@ impl Row {
         match &self.ending {
             Ending::LeftOut(cause @ LeftOut::Replayed) => lines.push(cause.to_string()),
             Ending::LeftOut(cause) => lines.push(format!(
-                "left out: {cause}\n  to send it anyway, run: truemirror replay --topics {}",
+                "skipped: {cause}\n  to replay it anyway, run: truemirror replay --topics {}",
                 self.rescue.topic
             )),
             Ending::Failed(cause) => lines.push(format!("FAILED: {cause}")),
@@ -190,7 +191,9 @@ impl Row {
         if self.is_done() {
             lines.extend(self.unfinished_siblings.iter().map(|sibling| {
                 let name = &sibling.topic;
-                format!("keep it until {name} is replayed, which can have the same records")
+                format!(
+                    "keep it until you have replayed {name}, which may contain the same records"
+                )
             }));
         }
         lines
@@ -199,8 +202,8 @@ impl Row {
 
 pub(super) fn raced_line(raced: &RacedKey) -> String {
     format!(
-        "RACED: key {} has an old value again; write the record at offset {} of partition {} once \
-         more",
+        "CONCURRENT WRITE: key {} was overwritten with an old value; produce the record at offset \
+         {} of partition {} again",
         raced.key, raced.offset, raced.partition
     )
 }
@@ -208,7 +211,7 @@ pub(super) fn raced_line(raced: &RacedKey) -> String {
 pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
     let mut warnings: Vec<String> = rows.iter().flat_map(Row::warnings).collect();
     if rows.iter().any(|row| row.outcome.sent > 0) {
-        warnings.extend(WARNINGS.map(str::to_owned));
+        warnings.push(DUPLICATES.to_owned());
     }
     warnings
 }
@@ -231,13 +234,13 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
 /// Leaves out the `confirmed` warnings, which the question has shown.
 pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
     if rows.is_empty() {
-        return "There is no rescue topic, so there is nothing to do.\n".to_owned();
+        return "There are no rescue topics to replay.\n".to_owned();
     }
 
     // A write to a string cannot fail.
     let mut text = String::new();
     for row in rows {
-        writeln!(text, "{} at {}", row.rescue.topic, row.rescue.site.name).ok();
+        writeln!(text, "{} on {}", row.rescue.topic, row.rescue.site.name).ok();
         for line in row.lines() {
             writeln!(text, "  {line}").ok();
         }

@@ -47,9 +47,14 @@ fn extent(rows: &[Row]) -> Option<String> {
     let targets: BTreeSet<_> = rows
         .iter()
         .filter(|row| row.outcome.sent > 0 || row.outcome.superseded > 0)
-        .filter_map(|row| Some(format!("{} at {}", row.topic, row.active.as_ref()?)))
+        .filter_map(|row| Some(format!("{} on {}", row.topic, row.active.as_ref()?)))
         .collect();
 
     let targets = abridged(&Vec::from_iter(targets), NAMED_TOPICS);
-    (sent > 0 || superseded > 0 || raced > 0).then(|| format!("records: {sent}; left out for their keys: {superseded}; raced keys: {raced}; to {targets}"))
+    (sent > 0 || superseded > 0 || raced > 0).then(|| {
+        format!(
+            "records: {sent}; superseded: {superseded}; keys written concurrently: {raced}; to \
+             {targets}"
+        )
+    })
 }

@@ -79,7 +79,7 @@ pub enum VerifyCommandError {
         id: String,
     },
     /// Without a matching topic the result would prove nothing.
-    #[error("mirror {mirror}: no topic of either cluster matches")]
+    #[error("mirror {mirror}: no topic on either cluster matches")]
     NoTopics {
         /// The mirror.
         mirror: String,
@@ -197,9 +197,9 @@ async fn verify_mirror<'m>(
 
         if lacks_state_topic && !report.is_equal() {
             report.notes.push(format!(
-                "truemirror cannot read the topic {} of a cluster, so aborted transactions and \
-                 retention of an old source count as differences, and so do the holes of a topic \
-                 that is not compacted any more",
+                "truemirror cannot read the topic {} on one of the clusters, so it may report \
+                 false differences: for aborted transactions and retention on a former source, and \
+                 for topics that used to be compacted",
                 config.state.topic
             ));
         }
@@ -340,7 +340,7 @@ fn bar_message(view: &ProgressView) -> String {
 
 fn progress_line(view: &ProgressView) -> String {
     if view.partitions == 0 {
-        return "reading the ends of the logs".to_owned();
+        return "reading the end offsets".to_owned();
     }
     format!(
         "verified {} of {} offsets, {} records, {} of {} partitions done",

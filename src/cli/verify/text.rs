@@ -30,7 +30,7 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
     lines.extend(rows.into_iter().flat_map(details));
     if !report.only_at_destination.is_empty() {
         let topics = report.only_at_destination.join(", ");
-        lines.push(format!("only at the destination, not compared: {topics}"));
+        lines.push(format!("only on the destination, not compared: {topics}"));
     }
     lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
     lines.push(format!("mirror {}: {}\n", verified.mirror, summary(report)));
@@ -188,7 +188,7 @@ fn summary(report: &VerifyReport) -> String {
     let filled = HumanCount(report.filled_offsets());
     if filled.0 > 0 {
         text.push_str(&format!(
-            "; {filled} offsets are filled because consumers of the source see no record there"
+            "; {filled} offsets hold fillers because consumers see no record there on the source"
         ));
     }
     let lag = HumanCount(unsigned(report.lag_offsets()));

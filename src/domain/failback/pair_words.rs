@@ -46,8 +46,8 @@ impl Names {
         }
 
         format!(
-            "start it on a host at {site}, with the same state.topic and group.id in the file of \
-             mirror {} (truemirror reverse prints that file): truemirror run",
+            "start it on a host at {site}, with the same state.topic and group.id in the \
+             configuration of mirror {} (truemirror reverse generates it): truemirror run",
             self.mirror
         )
     }
@@ -67,30 +67,30 @@ impl Names {
             Link::Mutual => return None,
             Link::Unreadable => (
                 format!(
-                    "truemirror has not read the topic {state_topic} at {source}, so it begins no \
-                     new copy to {destination}"
+                    "truemirror has not read the topic {state_topic} on {source}, so it will not \
+                     start mirroring more topics to {destination}"
                 ),
-                format!("if {source} answers, grant Read and Describe on this topic there"),
+                format!("if {source} is reachable, grant Read and Describe on this topic there"),
             ),
             Link::NeverRan => (
-                format!("truemirror has never run at {source}, so nothing is copied to {source}"),
+                format!("truemirror has never run at {source}, so nothing is mirrored to {source}"),
                 self.reversed().run_step(),
             ),
             Link::OneSided => (
                 format!(
-                    "truemirror at {source} does not name mirror {mirror} as its pair, so after a \
-                     switch back the copy to {destination} waits for truemirror start"
+                    "truemirror at {source} is not paired with mirror {mirror}, so after a \
+                     failback, mirroring to {destination} waits for truemirror start"
                 ),
-                format!("set pair = \"{mirror}\" in the file of mirror {pair}"),
+                format!("set pair = \"{mirror}\" in the configuration of mirror {pair}"),
             ),
             Link::OtherCluster => (
                 format!(
-                    "truemirror at {source} copies from another cluster than {destination}, so \
-                     the two are no pair"
+                    "truemirror at {source} mirrors from a cluster other than {destination}, so \
+                     the two are not a pair"
                 ),
                 format!(
-                    "correct pair of mirror {mirror}, or mirror.source of mirror {pair}; if \
-                     {destination} was built anew, set its new cluster_id there"
+                    "correct the pair setting of mirror {mirror}, or mirror.source of mirror \
+                     {pair}; if {destination} was rebuilt, set its new cluster_id there"
                 ),
             ),
         })
@@ -109,52 +109,55 @@ impl Names {
         match reason {
             WaitCause::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
             WaitCause::OldView => {
-                format!("truemirror has not read yet that the copy to {source} has ended")
+                format!("truemirror has not confirmed yet that mirroring to {source} has stopped")
             }
-            WaitCause::LogUnread => "truemirror has not read the ends of both logs yet".to_owned(),
+            WaitCause::LogUnread => {
+                "truemirror has not read the end offsets on both clusters yet".to_owned()
+            }
             WaitCause::NotAtSource => {
                 format!("{source} does not have the topic, or mirror.topics does not select it")
             }
             WaitCause::TheirTurn => format!(
-                "the topic is copied from {destination} to {source}, until a switch or a failover \
-                 to {source} has ended"
+                "the topic is mirrored from {destination} to {source} until you switch or fail \
+                 over to {source}"
             ),
             WaitCause::ActiveHere => format!(
-                "{destination} is active, until a switch or a failover to {source}, or until \
+                "{destination} is active until you switch or fail over to {source}, or run \
                  truemirror start"
             ),
             WaitCause::Conflict => format!(
-                "{source} and {destination} have both taken over, so both stay writable; {}",
+                "both {source} and {destination} became active, so both remain writable; {}",
                 self.choice(start).join("; ")
             ),
             WaitCause::Undecided => format!(
-                "both clusters have the topic, and no command says which is active; {}",
+                "both clusters have the topic, and neither has been made active; {}",
                 self.starts(start).join("; ")
             ),
             WaitCause::Deleted => format!(
-                "the topic was deleted at {destination}, and truemirror does not create it from \
-                 its copy; delete the copy at {source}, or {}",
+                "the topic was deleted on {destination}, and truemirror does not recreate it from \
+                 the standby; delete it on {source} too, or {}",
                 start(mirror)
             ),
             WaitCause::OnlyAtStandby => format!(
-                "only {source} has the topic, and no command has sent its clients there; delete \
-                 it, or if they use {source}, {}",
+                "only the standby {source} has the topic; delete it, or if its clients use \
+                 {source}, {}",
                 start(mirror)
             ),
             WaitCause::Empty => format!(
-                "the topic is empty at {source}, and no command has sent its clients there; the \
-                 pair copies it from the cluster that has records"
+                "the topic is empty on {source}, which has not been made active; the pair will \
+                 mirror it from the cluster that receives records"
             ),
         }
     }
 
     /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
-        const MOVE_CLIENTS: &str = "move all clients to one cluster, then choose a command. It \
-                                    first shows the records that it removes";
+        const MOVE_CLIENTS: &str = "move all clients to one cluster, then run one of these \
+                                    commands. It shows what it will remove and asks first";
 
-        let keep =
-            |kept, other, mirror| format!("to keep {kept}, go to {other} and {}", start(mirror));
+        let keep = |kept, other, mirror| {
+            format!("to keep {kept}, log in at {other} and {}", start(mirror))
+        };
         let mut choices = [
             keep(&self.source, &self.destination, &self.mirror),
             keep(&self.destination, &self.source, &self.pair),
@@ -185,8 +188,8 @@ impl Names {
             format!("--mirror {} --all", self.pair)
         };
         format!(
-            "this topic is copied in the other direction, or that copy is beginning or ending; to \
-             make {source} active for all topics, run there: truemirror switch {flags}"
+            "this topic is mirrored in the other direction, or is changing direction; to make \
+             {source} active for all topics, run there: truemirror switch {flags}"
         )
     }
 
@@ -221,7 +224,7 @@ impl Names {
 
         if !idle.is_empty() {
             summary.push_str(&format!(
-                " truemirror does not copy {} now.",
+                " truemirror is not currently mirroring {}.",
                 abridged(&idle, NAMED)
             ));
         }
@@ -229,7 +232,7 @@ impl Names {
             let named = names.get(..NAMED).unwrap_or(names);
             let reason = self.reason(*reason, |mirror| start(mirror, named));
             summary.push_str(&format!(
-                " truemirror does not copy {}: {reason}.",
+                " truemirror is not mirroring {}: {reason}.",
                 abridged(names, NAMED)
             ));
         }

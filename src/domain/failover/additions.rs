@@ -71,9 +71,9 @@ impl Wait {
         let is_silent = self.lasted > SILENT || (self.failed_listings > 1 && self.lasted > UNHEARD);
 
         if self.is_abandoned {
-            Some("an operator has ended the wait")
+            Some("an operator cancelled the wait")
         } else if is_silent && !has_answered {
-            Some("the source does not answer")
+            Some("the source is unreachable")
         } else if self.lasted > RECORDS {
             Some("the partitions did not become MIRRORING within a minute")
         } else {

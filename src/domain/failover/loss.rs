@@ -115,7 +115,7 @@ impl Loss {
     pub fn amount(self) -> String {
         let noun = |count| if count == 1 { "record" } else { "records" };
         let mut words = match (self.records.least, self.records.most) {
-            (_, Some(0)) => return "no record".to_owned(),
+            (_, Some(0)) => return "no records".to_owned(),
             (0, Some(most)) => format!("at most {most} {}", noun(most)),
             (least, Some(most)) if least == most => format!("{most} {}", noun(most)),
             (least, Some(most)) => format!("{least} to {most} records"),
@@ -123,12 +123,8 @@ impl Loss {
             (least, None) => format!("at least {least} {}", noun(least)),
         };
 
-        if let Some((listed, longest)) = self.time.zip(self.time()) {
-            words.push_str(&format!(" from the last {}", rounded_up(listed)));
-            if longest > listed {
-                let longest = rounded_up(longest);
-                words.push_str(&format!(", or {longest} in new topics and partitions"));
-            }
+        if let Some(time) = self.time() {
+            words.push_str(&format!(" from the last {}", rounded_up(time)));
         }
         words
     }
@@ -164,23 +160,23 @@ fn rounded_up(time: Duration) -> String {
 impl Unknown {
     pub fn in_words(self, clusters: BySide<&str>) -> String {
         let words = match self {
-            Self::StatesUnread => "a state topic is not read to its end",
-            Self::SourceSilent => return format!("no answer from {}", clusters.source),
-            Self::DestinationSilent => return format!("no answer from {}", clusters.destination),
+            Self::StatesUnread => "a state topic has not been read completely",
+            Self::SourceSilent => return format!("{} is unreachable", clusters.source),
+            Self::DestinationSilent => return format!("{} is unreachable", clusters.destination),
             Self::OtherSource => {
                 return format!(
-                    "{} is another cluster than the one that was copied to {}",
+                    "{} is not the cluster that was mirrored to {}",
                     clusters.source, clusters.destination
                 );
             }
-            Self::OtherPrefix => "the copies were begun with another topic prefix",
-            Self::TopicsLeftOut => "some topics are not copied",
-            Self::StandbyStartsLate => "the standby is missing the first records of a topic",
-            Self::NoLeader => "no answer from the leader of a partition",
-            Self::OriginalUnread => "an original is deleted, replaced or without a leader",
-            Self::NotCopied => "a topic was not being copied",
-            Self::NotCompared => "a copy may differ from its original",
-            Self::Unreported => "no report from the process that had a partition",
+            Self::OtherPrefix => "mirroring started with a different topic prefix",
+            Self::TopicsLeftOut => "some topics are not being mirrored",
+            Self::StandbyStartsLate => "the standby is missing the oldest records of a topic",
+            Self::NoLeader => "a partition leader is not responding",
+            Self::OriginalUnread => "a source topic was deleted or recreated, or has no leader",
+            Self::NotCopied => "a topic was not being mirrored",
+            Self::NotCompared => "a mirrored topic may have diverged from its source",
+            Self::Unreported => "the process that owned a partition did not report",
             Self::TooManyPartitions => "too many partitions for one result",
         };
         words.to_owned()
@@ -199,7 +195,7 @@ mod tests {
     #[test]
     fn the_words_have_each_bound_and_never_a_shorter_time() {
         for (loss, expected) in [
-            (loss(0, Some(0), None), "no record"),
+            (loss(0, Some(0), None), "no records"),
             (loss(1, Some(1), None), "1 record"),
             (
                 loss(0, Some(40), Some(1_001)),
@@ -211,11 +207,11 @@ mod tests {
             ),
             (
                 loss(3, None, None),
-                "at least 3 records (no answer from the source)",
+                "at least 3 records (the source is unreachable)",
             ),
             (
                 loss(0, None, Some(0)),
-                "an unknown number of records from the last 1 s (no answer from the source)",
+                "an unknown number of records from the last 1 s (the source is unreachable)",
             ),
         ] {
             assert_eq!(loss.to_string(), expected);
@@ -243,8 +239,7 @@ mod tests {
         assert_eq!(silent.time(), Some(Duration::from_secs(32)));
         assert_eq!(
             silent.to_string(),
-            "an unknown number of records from the last 2 s, or 32 s in new topics and partitions \
-             (no answer from the source)"
+            "an unknown number of records from the last 32 s (the source is unreachable)"
         );
         assert_eq!(
             Loss::NONE.with_unlisted(Duration::ZERO).records().most,

@@ -246,12 +246,12 @@ mod tests {
             (
                 reported(Ending::SourceSilent, None),
                 tail(35, 19),
-                "at least 19 records (a copy may differ from its original)",
+                "at least 19 records (a mirrored topic may have diverged from its source)",
             ),
             (
                 StoppedPartition::at(10, Ending::Unreported),
                 tail(10, 0),
-                "an unknown number of records (no report from the process that had a partition)",
+                "an unknown number of records (the process that owned a partition did not report)",
             ),
             (
                 StoppedPartition::without_copy(Ending::GivenUp, 7),

@@ -131,7 +131,7 @@ impl<'l> Laggards<'l> {
     fn undecided_reason(&self, source: &str) -> String {
         let Self { names, ends } = self;
         format!(
-            "{names} has an open transaction or unreplicated records at {source} from offset {}; \
+            "{names} has an open transaction or unreplicated records on {source} from offset {}; \
              end the transaction, or wait for its transaction.timeout.ms",
             ends.stable
         )
@@ -140,7 +140,7 @@ impl<'l> Laggards<'l> {
     fn unequal_reason(&self, source: &str) -> String {
         let Self { names, ends } = self;
         format!(
-            "the copy of {names} ends at offset {}, {source} at {}",
+            "{names} is mirrored up to offset {}, but {source} ends at {}",
             ends.copied, ends.end
         )
     }
@@ -175,7 +175,7 @@ impl Progress {
     pub fn timed_out(&self) -> Task {
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
         Task::GiveUp(format!(
-            "the time limit of {:?} has passed at the step \"{}\"{}",
+            "timed out after {:?} at the step \"{}\"{}",
             self.timeout,
             self.step.words(self.fence),
             reason.unwrap_or_default()
@@ -323,12 +323,12 @@ impl Progress {
         self.awaits_recorded_ends_until = None;
 
         let remedy = if self.fence {
-            "the write fence does not stop super users"
+            "the write fence does not stop superusers"
         } else {
             "stop its producers, or add --fence"
         };
         self.wait(format!(
-            "{} still gets records in {names}; {remedy}",
+            "{} is still receiving records in {names}; {remedy}",
             self.source
         ))
     }
@@ -340,7 +340,7 @@ impl Progress {
             |ends: &SwitchEnds| ends.recorded.is_some_and(|recorded| recorded < ends.end);
         let unrecorded = Laggards::find(logs, |_, ends| is_unrecorded(ends)).map(|laggards| {
             let names = laggards.names;
-            format!("the owner of {names} has not recorded the end of the copy")
+            format!("the process that mirrors {names} has not recorded its end offset")
         });
         if unrecorded.is_some() && self.awaits_recorded_ends(now) {
             // Groups can commit during the wait.
@@ -498,7 +498,7 @@ mod tests {
         for at in [400, 450, 5_399] {
             let task = read_recorded(&mut switch, at, [10; 3], Some(9));
             assert_eq!((task, switch.step()), (Task::ReadLater, Commits), "{at}");
-            let wanted = "the owner of t-0 has not recorded the end of the copy";
+            let wanted = "the process that mirrors t-0 has not recorded its end offset";
             assert_eq!(switch.reason(), Some(wanted));
         }
         let task = read_recorded(&mut switch, 5_400, [10; 3], Some(9));
@@ -533,7 +533,10 @@ mod tests {
         assert_eq!(read(&mut switch, 5_000, [2; 3]), Task::CopyCommits);
         assert_eq!(switch.step(), Commits);
         let task = read(&mut switch, 60_000, [3; 3]);
-        assert!(gives_up(&task, "eu still gets records in t-0"), "{task:?}");
+        assert!(
+            gives_up(&task, "eu is still receiving records in t-0"),
+            "{task:?}"
+        );
     }
 
     #[test]

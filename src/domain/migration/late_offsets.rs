@@ -80,9 +80,9 @@ impl LeftOut {
             Self::NotSwitched => {
                 "the topic is finished, or was moved by a failover or an older version"
             }
-            Self::HasMembers => "the group has members there",
+            Self::HasMembers => "the group has active members there",
             Self::Changed => "its offsets there may have changed since the switch",
-            Self::LogsDiffer => "the logs are not known to be equal up to its offsets",
+            Self::LogsDiffer => "the logs are not known to be identical up to its offsets",
         }
     }
 }

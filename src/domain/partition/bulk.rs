@@ -334,7 +334,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 None
             }
             Ok(Checked::Obstacle(obstacle)) => Some(obstacle),
-            Err(error) if is_late => Some(format!("truemirror cannot check the cleaner: {error}")),
+            Err(error) if is_late => {
+                Some(format!("truemirror cannot check the log cleaner: {error}"))
+            }
             Err(error) => {
                 run.responded(Err(error), now + CHECK_PAUSE);
                 return false;
@@ -390,7 +392,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
         run.is_declined = true;
         self.obstacle = Some(format!(
-            "the destination refuses the fillers that its cleaner would remove: {message}"
+            "the destination rejects the fillers that its log cleaner would remove: {message}"
         ));
         true
     }
@@ -417,7 +419,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
             (_, Some(FillGoal { horizon: None, .. }), PartitionWork::Copies) => {
-                "checks how the destination can fill the holes"
+                "checking how the destination can fill the holes"
             }
             (FillStage::Filling, Some(goal), PartitionWork::Copies) if run.is_confirmed => {
                 let FillGoal {
@@ -431,11 +433,11 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 return Some(Reason::without_code(facts));
             }
             (FillStage::Filling, _, PartitionWork::Copies) if !run.is_confirmed => {
-                "waits for cleanup.policy=delete at the destination, to fill the holes"
+                "waiting for cleanup.policy=delete on the destination before filling the holes"
             }
             (FillStage::Closing, _, _) if !run.is_confirmed => {
-                "has filled holes in bulk, and waits until no partition of the topic is filling, \
-                 and the replicas show segment.ms=1"
+                "holes are filled; waiting for the topic's other partitions, and for the replicas \
+                 to apply segment.ms=1"
             }
             _ => return None,
         };

@@ -669,7 +669,7 @@ impl<T: TimePoint> Lifecycle<T> {
             Task::GiveUp => {
                 let limit = source_liveness::RECORDS;
                 return self.stop_after_error(format!(
-                    "the source answers, but sent no record for {limit:?}"
+                    "the source is reachable, but sent no records for {limit:?}"
                 ));
             }
             Task::StandStill => Effect::StandStill,

@@ -38,14 +38,13 @@ impl fmt::Display for LeftOut {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Replayed => {
-                formatter.write_str("an earlier call has sent or left out each of its records")
+                formatter.write_str("an earlier run has sent or skipped all of its records")
             }
-            Self::Acknowledged => formatter.write_str(
-                "an operator has acknowledged it, and may have sent its records by hand",
-            ),
+            Self::Acknowledged => formatter
+                .write_str("an operator has dismissed it, and may have sent its records manually"),
             Self::ProgressLost => formatter.write_str(
-                "a replay has begun and its journal is lost, so the topic may have some or all of \
-                 the records",
+                "a replay was started but its journal is lost, so the topic may have some or all \
+                 of the records",
             ),
             Self::Internal(application) => write!(
                 formatter,
@@ -60,10 +59,10 @@ impl fmt::Display for LeftOut {
 const fn harm(application: Application) -> &'static str {
     match application {
         Application::Streams => {
-            "the application computes them again from its input, so they would count twice"
+            "the application recomputes them from its input, so they would be counted twice"
         }
-        Application::Connect => "they would set back the positions and settings of connectors",
-        Application::SchemaRegistry => "their schema ids can belong to other schemas by now",
+        Application::Connect => "they would roll back the offsets and configs of connectors",
+        Application::SchemaRegistry => "their schema ids may belong to other schemas by now",
     }
 }
 

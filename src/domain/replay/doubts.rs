@@ -18,20 +18,20 @@ impl fmt::Display for Doubt {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::ProducersWrite => {
-                "producers write to it or have a transaction open, and Kafka has no conditional \
-                 write (stop them for the replay)"
+                "producers are writing to it or have an open transaction, and Kafka has no \
+                 conditional write (stop them for the replay)"
             }
             Self::TombstonesMayBeGone => {
-                "the failover can be longer ago than its delete.retention.ms, so tombstones may \
-                 have expired, and deleted keys would come back"
+                "more than its delete.retention.ms may have passed since the failover, so \
+                 tombstones may have expired, and deleted keys would come back"
             }
             Self::RecordsRemoved => "it has lost records that clients wrote after the failover",
             Self::FailoverOffsetUnknown => {
-                "the offset of the failover is not recorded, and it has later timestamps in front \
-                 of the old offsets of the rescued records"
+                "the failover offset was not recorded, and it has newer timestamps before the \
+                 original offsets of the rescued records"
             }
             Self::PartitionsAdded => {
-                "it has got more partitions, so the newer record of a key can be in another one"
+                "partitions were added, so a key's newer record may be in a different partition"
             }
         })
     }

@@ -26,12 +26,12 @@ pub enum Refusal {
         to: PartitionState,
     },
     /// The mirror does not exist.
-    #[error("there is no mirror of this name")]
+    #[error("there is no mirror with this name")]
     UnknownMirror,
     /// The mirror has no record: it was deleted or has not begun.
     #[error(
-        "the mirror was deleted or has not begun yet. It begins with all topics of its \
-         configuration when its source answers. After a deletion, restart its processes first"
+        "the mirror was deleted or has not started yet. It starts with all configured topics once \
+         its source is reachable. After a deletion, restart its processes first"
     )]
     NotBegun,
     /// The mirror does not have the topic.
@@ -47,7 +47,7 @@ pub enum Refusal {
     )]
     Overtaken,
     /// A topic that is to be stopped cannot be paused.
-    #[error("the topic is stopped or stopping; stop is one-way")]
+    #[error("the topic is stopped or stopping, which cannot be undone")]
     BeingStopped,
     /// Only a paused topic can be resumed.
     #[error("the topic is not paused")]
@@ -57,8 +57,8 @@ pub enum Refusal {
     NotStopped,
     /// The mirror has a topic whose stop is not complete.
     #[error(
-        "topic {0} is not completely stopped: it is still mirrored, has held configs, or has the \
-         ACL that denies Write; stop all topics of the mirror first"
+        "topic {0} is not completely stopped: it is still mirrored, or still has its config \
+         overrides or the ACL that denies Write; stop all topics of the mirror first"
     )]
     NotEmpty(Arc<str>),
     /// The refusal of another process that coordinates the state.

@@ -33,11 +33,14 @@ pub enum SwitchRefusal {
          truemirror start --mirror {mirror} --topics {topic}"
     )]
     UnknownTopic { mirror: Arc<str>, topic: Arc<str> },
-    #[error("a switch of other topics runs; wait for its end, which truemirror describe shows")]
+    #[error(
+        "a switch of other topics is in progress; wait until truemirror describe shows that it has \
+         completed"
+    )]
     OtherSwitchRuns,
     #[error("topic {0}: {refusal}", refusal = Finished::REFUSAL)]
     Finished(Arc<str>),
-    #[error("too many topics for one switch; switch them in parts with --topics")]
+    #[error("too many topics for one switch; switch them in batches with --topics")]
     TooManyTopics,
 }
 

@@ -15,8 +15,8 @@ pub struct Finished {
 }
 
 impl Finished {
-    pub const REFUSAL: &str = "truemirror finish has ended the mirroring of this topic; only a \
-                               mirror with another name can copy it again";
+    pub const REFUSAL: &str = "truemirror finish has ended mirroring for this topic; only a mirror \
+                               with a different name can mirror it again";
 
     /// Each of these notes says that the topic is finished.
     pub fn keys(mirror: &Arc<str>, topic: &Arc<str>) -> [NoteKey; 2] {

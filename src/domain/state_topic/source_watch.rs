@@ -76,15 +76,15 @@ pub struct LateWrites {
 impl LateWrites {
     /// The remedy. Its command lacks mirror and topic.
     #[doc(hidden)]
-    pub const REMEDY: &str = "move the producers to the destination; if the source stays in use \
-                              on purpose, truemirror recover acknowledges this";
+    pub const REMEDY: &str = "move the producers to the destination; if the source is still in use \
+                              intentionally, truemirror recover acknowledges this";
 
     /// The facts, with the name of the `source` and of the `act` that has moved the clients.
     #[doc(hidden)]
     pub fn in_words(&self, source: &str, act: &str) -> String {
         let plural = if self.records == 1 { "" } else { "s" };
         let records = self.records;
-        let mut words = format!("{source} got {records} record{plural} after the {act}");
+        let mut words = format!("{source} received {records} record{plural} after the {act}");
         for (index, producer) in self.producers.iter().enumerate() {
             let lead = if index == 0 { ", from" } else { "," };
             words.push_str(&format!("{lead} {producer}"));

@@ -63,11 +63,11 @@ impl SwitchStep {
         match self {
             Self::Check => "check",
             Self::Quiet if fence => "set the write fence",
-            Self::Quiet => "wait for the last writes",
-            Self::Records => "copy the last records",
-            Self::Commits => "copy the last commits",
-            Self::Compare => "compare the ends of both logs",
-            Self::Stop => "end the copying",
+            Self::Quiet => "wait for writes to stop",
+            Self::Records => "mirror remaining records",
+            Self::Commits => "sync consumer offsets",
+            Self::Compare => "compare end offsets",
+            Self::Stop => "stop mirroring",
             Self::Writable => "make the topics writable",
             Self::Done => "done",
             Self::GivingUp => "give up",
@@ -151,7 +151,7 @@ impl SwitchValue {
         let step = self.step.words(self.options.fence);
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
         let words = format!(
-            "a switch runs, at the step \"{step}\"{}",
+            "a switch is in progress, at the step \"{step}\"{}",
             reason.unwrap_or_default()
         );
         (!self.step.is_over()).then_some(words)

@@ -234,14 +234,14 @@ impl DataLoss {
     pub fn facts(&self, source: &str) -> Option<String> {
         let gap = self.gap.map(|(from, end)| {
             format!(
-                "{source} removed records between offsets {from} and {} before they were copied",
+                "{source} deleted records between offsets {from} and {} before they were mirrored",
                 end.saturating_sub(1)
             )
         });
         let uncertain = self.uncertain_from.map(|from| {
             format!(
-                "the copy may have missed deletions from offset {from} on, because it lagged for \
-                 longer than delete.retention.ms of {source}"
+                "the mirrored topic may have missed tombstones from offset {from} onward, because \
+                 it lagged for longer than delete.retention.ms on {source}"
             )
         });
 

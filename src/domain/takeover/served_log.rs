@@ -25,14 +25,14 @@ pub enum Unserved {
          writes to it"
     )]
     Elsewhere { broker: BrokerId, offset: i64 },
-    #[error("another election came in between")]
+    #[error("another leader election intervened")]
     Reelected,
     #[error(
-        "the brokers have not fetched from truemirror in time: check that they reach the address \
-         of [destination.takeover]"
+        "the brokers did not fetch from truemirror in time: check that they can reach the address \
+         in [destination.takeover]"
     )]
     Late,
-    #[error("this process may not write to it any more")]
+    #[error("this process is no longer allowed to write to it")]
     Withdrawn,
     #[error("the batches from the source do not continue its log")]
     Damaged,

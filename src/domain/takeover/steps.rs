@@ -67,7 +67,7 @@ pub enum AbortReason {
         broker: BrokerId,
     },
     /// Somebody has changed the replicas meanwhile.
-    #[error("somebody else changed the replicas")]
+    #[error("the replicas were changed outside truemirror")]
     Removed,
 }
 

@@ -24,7 +24,7 @@ pub struct Uploads {
 pub enum Uncuttable {
     #[error("the brokers have uploaded it up to offset {0}, and cannot remove uploaded records")]
     Uploaded(i64),
-    #[error("the brokers do not say up to which offset they have uploaded it")]
+    #[error("the brokers do not report up to which offset they have uploaded it")]
     Unknown,
 }
 

@@ -46,8 +46,8 @@ impl Rates {
 
     pub fn found(self) -> String {
         format!(
-            "the source gets about {} transactions a second in this partition, and the \
-             destination takes about {}",
+            "this partition receives about {} transactions per second on the source, but the \
+             destination can accept only about {}",
             self.source, self.destination
         )
     }
@@ -56,15 +56,15 @@ impl Rates {
     pub const fn remedy(method: Method, may_overlap: bool) -> &'static str {
         match method {
             Method::Takeover => {
-                "takeovers limit the lag; for fewer of them, let the producers commit less often \
-                 (commit.interval.ms)"
+                "takeovers limit the lag; to need fewer of them, have the producers commit less \
+                 often (commit.interval.ms)"
             }
             Method::Append | Method::ControlRecords if !may_overlap => {
-                "let the producers commit less often (commit.interval.ms), set \
-                 mirror.fill.method = \"takeover\", or remove mirror.append.acks = \"all\""
+                "have the producers commit less often (commit.interval.ms), set mirror.fill.method \
+                 = \"takeover\", or remove mirror.append.acks = \"all\""
             }
             Method::Append | Method::ControlRecords => {
-                "let the producers commit less often (commit.interval.ms), or set \
+                "have the producers commit less often (commit.interval.ms), or set \
                  mirror.fill.method = \"takeover\""
             }
         }

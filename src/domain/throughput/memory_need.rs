@@ -47,8 +47,8 @@ pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> 
     Some(MemoryNeed {
         bytes_per_second,
         found: format!(
-            "limits.memory = \"{}\"{for_mirrors} keeps a backlog below {} MB/s at a round trip of \
-             {millis} ms to the source",
+            "limits.memory = \"{}\"{for_mirrors} limits catch-up to {} MB/s with a round-trip time \
+             of {millis} ms to the source",
             size(limit_bytes),
             bytes_per_second.div_ceil(1_000_000),
         ),
@@ -102,8 +102,8 @@ mod tests {
         ] {
             let need = memory_need(Duration::from_millis(100), limit_bytes, mirrors).unwrap();
             let wanted = format!(
-                "limits.memory = {limit} keeps a backlog below {rate} MB/s at a round trip of 100 \
-                 ms to the source"
+                "limits.memory = {limit} limits catch-up to {rate} MB/s with a round-trip time of \
+                 100 ms to the source"
             );
             assert_eq!(need.found, wanted);
         }

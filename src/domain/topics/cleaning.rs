@@ -34,7 +34,7 @@ pub const KEYS: [&str; 5] = [
 pub fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
     let key = KEYS.into_iter().find(|key| config_exclude(key))?;
     Some(format!(
-        "mirror.topics.config_exclude names {key}, which truemirror must set for the cleaner"
+        "mirror.topics.config_exclude contains {key}, which truemirror must set for the log cleaner"
     ))
 }
 

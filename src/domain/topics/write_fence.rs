@@ -161,7 +161,35 @@ impl ClusterAcls {
     }
 }
 
-/// The principals that have a right which truemirror needs.
+/// Why deny ACLs for the named producers may not keep a standby read-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceWeakness {
+    UnknownAcls,
+    /// An ACL allows all users to write.
+    WildcardWriter,
+    /// Strimzi's User Operator removes the ACLs that it has not created.
+    Strimzi,
+}
+
+impl FenceWeakness {
+    /// Strimzi is recognised by the name of its bootstrap service. If another tool removes the
+    /// fence, `status` reports that when it happens.
+    pub fn find(acls: Option<&ClusterAcls>, topics: &[Arc<str>], server: &str) -> Option<Self> {
+        let Some(acls) = acls else {
+            return Some(Self::UnknownAcls);
+        };
+
+        let is_open = |topic: &Arc<str>| {
+            allowed(&acls.on_topic(topic), &[Operation::Write]).contains(EVERYBODY)
+        };
+        if topics.iter().any(is_open) {
+            return Some(Self::WildcardWriter);
+        }
+        (server.contains("-kafka-") && server.contains("-bootstrap")).then_some(Self::Strimzi)
+    }
+}
+
+/// The principals that have a permission which truemirror needs.
 struct Holders {
     named: BTreeSet<Arc<str>>,
     is_everybody: bool,
@@ -190,10 +218,10 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
 }
 
 /// The advice at the end of a message that says that a fence is gone, or can go.
-pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore User:* \
-                              (Strimzi: STRIMZI_IGNORED_USERS_PATTERN), make truemirror a super \
-                              user there (Strimzi: superUsers), and set mirror.read_only to acl: \
-                              docs/guide/kubernetes.md#keep-the-write-fence";
+pub const KEEP_FENCE: &str = "If a tool manages the ACLs of that cluster, have it ignore User:* \
+                              (Strimzi: STRIMZI_IGNORED_USERS_PATTERN), make truemirror a \
+                              superuser there (Strimzi: superUsers), and set mirror.read_only to \
+                              acl: docs/guide/kubernetes.md#keep-the-write-fence";
 
 #[cfg(test)]
 mod tests {
@@ -297,6 +325,33 @@ mod tests {
             (Mirroring, false, true, FenceState::Taken),
         ] {
             assert_eq!(FenceState::of(desired, is_switching, is_taken), wanted);
+        }
+    }
+
+    #[test]
+    fn a_fence_is_weak_only_with_a_wildcard_writer_strimzi_or_unknown_acls() {
+        use FenceWeakness::{Strimzi, UnknownAcls, WildcardWriter};
+
+        let topics = [Arc::from("orders")];
+        let writable_by = |principal: &str| {
+            let allow = AclRule {
+                permission: Permission::Allow,
+                ..denial(&topics[0], &principal.into())
+            };
+            ClusterAcls::new([allow].into())
+        };
+
+        for (writer, server, expected) in [
+            (Some("User:app"), "kafka-east:9092", None),
+            (Some("User:*"), "kafka-east:9092", Some(WildcardWriter)),
+            (Some("User:app"), "east-kafka-bootstrap:9092", Some(Strimzi)),
+            (None, "kafka-east:9092", Some(UnknownAcls)),
+        ] {
+            let acls = writer.map(writable_by);
+            assert_eq!(
+                FenceWeakness::find(acls.as_ref(), &topics, server),
+                expected
+            );
         }
     }
 }

@@ -160,7 +160,7 @@ impl Elections<'_> {
         let mut refusals = BTreeMap::new();
         for chunk in orders.chunks(ENTRIES_PER_REQUEST) {
             for (partition, refusal) in calls.assign(chunk.to_vec()).await? {
-                let message = format!("the destination refuses the replica order: {refusal}");
+                let message = format!("the destination rejected the replica order: {refusal}");
                 refusals.insert(partition, message);
             }
         }
@@ -281,7 +281,7 @@ fn election_requests(batch: &ElectionBatch) -> Vec<Vec<TopicPartition>> {
 }
 
 fn no_answer() -> TakeoverError {
-    TakeoverError::Passing("the destination does not answer".to_owned())
+    TakeoverError::Passing("the destination is not responding".to_owned())
 }
 
 #[cfg(test)]

@@ -25,8 +25,8 @@ const RETURN_LIMIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The consequence of an epoch that is too low.
-const NOT_RAISED: &str = "leader epochs are not raised, and the stop goes on: restart the \
-                          consumers, or they may skip or repeat records";
+const NOT_RAISED: &str = "stopping without raising the leader epochs: restart the consumers, or \
+                          they may skip or reprocess records";
 
 /// By topic: the leaders and replica orders that its partitions had before the elections.
 type Origins = BTreeMap<Arc<str>, Vec<Origin>>;
@@ -125,7 +125,7 @@ async fn elect(
                 partition = partition.partition,
                 ?replicas,
                 %reason,
-                "cannot set the replica order back after the elections: truemirror retries"
+                "cannot restore the replica order after the elections: truemirror retries"
             );
         }
     }
@@ -237,7 +237,7 @@ impl RaiseReport {
                 %mirror,
                 partitions = self.raised,
                 took = ?begun.elapsed(),
-                "leader epochs are above those of the source"
+                "leader epochs are now higher than on the source"
             );
         }
     }

@@ -131,7 +131,7 @@ pub(super) async fn survey(
     records: &TopicRecords,
 ) -> Result<Survey, String> {
     let survey = timeout(TIMEOUT, Box::pin(read_survey(context, records))).await;
-    survey.unwrap_or_else(|_| Err("the destination does not answer".to_owned()))
+    survey.unwrap_or_else(|_| Err("the destination is not responding".to_owned()))
 }
 
 async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<Survey, String> {

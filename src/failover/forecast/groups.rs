@@ -51,7 +51,7 @@ async fn read_same_groups(
         .collect();
     let coordinator_by_group = coordinators(destination, &groups, request_timeout)
         .await
-        .map_err(|error| format!("coordinators of groups: {}", chain(&error)))?;
+        .map_err(|error| format!("group coordinators: {}", chain(&error)))?;
 
     let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
     for (group, coordinator) in coordinator_by_group {
@@ -75,7 +75,7 @@ async fn read_same_groups(
     for (broker, response) in by_broker.keys().zip(responses) {
         let groups = response.map_err(|error| {
             format!(
-                "groups of broker {broker} at {}: {}",
+                "groups of broker {broker} on {}: {}",
                 destination.name(),
                 chain(&error)
             )
@@ -94,13 +94,13 @@ fn repeats(
     let mut repeats = Vec::new();
     for (group, offsets) in at_source.offsets {
         let source =
-            &offsets.map_err(|code| format!("group {group} at the active cluster: {code}"))?;
+            &offsets.map_err(|code| format!("group {group} on the active cluster: {code}"))?;
         let destination = match at_destination.get(&group) {
             Some(Ok(offsets)) => offsets,
-            Some(Err(code)) => return Err(format!("group {group} at the standby: {code}")),
+            Some(Err(code)) => return Err(format!("group {group} on the standby: {code}")),
             // The destination is too old for share groups, so nothing is copied for them.
             None if at_source.shares.contains(&group) => continue,
-            None => return Err(format!("group {group}: the standby does not answer")),
+            None => return Err(format!("group {group}: the standby is not responding")),
         };
 
         let commits = BySide {
@@ -222,9 +222,9 @@ mod tests {
     fn unreadable_commits_make_the_figure_unknown() {
         let denied = || Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         let cases = [
-            (denied(), Some(commit(Some(1))), "at the active cluster"),
-            (commit(Some(1)), Some(denied()), "at the standby"),
-            (commit(Some(1)), None, "does not answer"),
+            (denied(), Some(commit(Some(1))), "on the active cluster"),
+            (commit(Some(1)), Some(denied()), "on the standby"),
+            (commit(Some(1)), None, "is not responding"),
         ];
         for (source, destination, expected) in cases {
             let at_destination = destination.map(|offsets| ("billing".into(), offsets));

@@ -114,8 +114,8 @@ impl Forecaster {
                 destination,
             }),
             (Ok(Err(error)), _) | (_, Ok(Err(error))) => Err(chain(&error).to_string()),
-            (Err(_), _) => Err(format!("{} does not answer", context.source.name())),
-            (_, Err(_)) => Err(format!("{} does not answer", context.destination.name())),
+            (Err(_), _) => Err(format!("{} is unreachable", context.source.name())),
+            (_, Err(_)) => Err(format!("{} is unreachable", context.destination.name())),
         }
     }
 
@@ -153,7 +153,9 @@ impl Forecaster {
     /// The groups that would read records again.
     async fn repeats(&self, copies: &Copies) -> Result<Vec<Repeat>, String> {
         let Some(filter) = &self.groups else {
-            return Err("mirror.groups.sync is false: truemirror does not copy offsets".to_owned());
+            return Err(
+                "mirror.groups.sync is false, so consumer offsets are not synced".to_owned(),
+            );
         };
         groups::read_repeats(&self.lister.context, filter, copies, RESPONSE_TIMEOUT).await
     }

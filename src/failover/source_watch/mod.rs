@@ -377,7 +377,7 @@ impl WatchJob {
             info!(
                 %mirror,
                 topics = begun,
-                "truemirror watches the source of stopped topics for late records"
+                "watching the source of stopped topics for late writes"
             );
         }
     }
@@ -449,9 +449,9 @@ fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
             mirror,
             topic,
             records = watched.old_tail,
-            "the source answers again, and has records of this stopped topic that the destination \
-             lacks; truemirror does not copy them; on_divergence of the way back decides about \
-             them"
+            "the source is reachable again and has records in this stopped topic that are missing \
+             on the destination; truemirror does not mirror them; on_divergence of the reverse \
+             mirror determines what happens to them"
         );
     }
 
@@ -462,20 +462,17 @@ fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
                 mirror,
                 topic,
                 records = now.records,
-                "{now}; truemirror does not copy them; {remedy}"
+                "{now}; truemirror does not mirror them; {remedy}"
             );
         }
         Some(AlarmChange::EndedWithWatch) => {
             info!(
                 mirror,
-                topic, "truemirror no longer watches the source for records after the stop"
+                topic, "no longer watching the source for late writes"
             );
         }
         Some(AlarmChange::RecordsGone) => {
-            info!(
-                mirror,
-                topic, "the source no longer has records from after the stop"
-            );
+            info!(mirror, topic, "the source no longer has the late writes");
         }
         None => {}
     }

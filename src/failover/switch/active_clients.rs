@@ -53,7 +53,7 @@ impl Switcher {
         let context = self.context();
         let fence = options
             .fence
-            .then(|| Box::pin(self.fence.hand_over_forecast()));
+            .then(|| Box::pin(self.fence.hand_over_forecast(topics)));
         let (losses, repeats, fence, writes, producers, source_groups, destination_groups) = tokio::join!(
             self.losses(topics),
             self.share_group_warning(topics),
@@ -71,9 +71,9 @@ impl Switcher {
         let sections = [
             ("writes".to_owned(), writes),
             ("producers".to_owned(), producers),
-            (format!("groups at {}", self.source_name()), source_groups),
+            (format!("groups on {}", self.source_name()), source_groups),
             (
-                format!("groups at {}", self.destination_name()),
+                format!("groups on {}", self.destination_name()),
                 destination_groups,
             ),
         ];
@@ -96,7 +96,7 @@ impl Switcher {
         let new_topics: BTreeSet<_> = not_begun.chain(partitions.added_topics).collect();
         if !new_topics.is_empty() {
             lines.push(format!(
-                "new partitions in {}; the switch copies them first",
+                "new partitions in {}; the switch mirrors them first",
                 in_words(&new_topics)
             ));
         }
@@ -161,7 +161,7 @@ impl Switcher {
             consumed.retain(|topic| topics.binary_search(topic).is_ok());
             if !consumed.is_empty() {
                 lines.push(format!(
-                    "group {} has members at {name}: {} ({})",
+                    "group {} has active members on {name}: {} ({})",
                     in_prose(&group),
                     in_words(&consumed),
                     members_in_words(&active.members)
@@ -182,7 +182,7 @@ fn growth_line(
         .filter(|(partition, end)| before.get(*partition) != Some(*end))
         .map(|(partition, _)| Arc::clone(&partition.topic))
         .collect();
-    (!topics.is_empty()).then(|| format!("records still arrive in {}", in_words(&topics)))
+    (!topics.is_empty()).then(|| format!("producers are still writing to {}", in_words(&topics)))
 }
 
 /// One line for each producer that has an open transaction or a recent record.
@@ -236,9 +236,12 @@ mod tests {
 
         let cases = [
             ([5, 5, 5], None),
-            ([5, 6, 5], Some("records still arrive in orders")),
-            ([6, 6, 6], Some("records still arrive in orders, payments")),
-            ([5, 5, 4], Some("records still arrive in payments")),
+            ([5, 6, 5], Some("producers are still writing to orders")),
+            (
+                [6, 6, 6],
+                Some("producers are still writing to orders, payments"),
+            ),
+            ([5, 5, 4], Some("producers are still writing to payments")),
         ];
         for (after, expected) in cases {
             let line = growth_line(&ends([5, 5, 5]), &ends(after));

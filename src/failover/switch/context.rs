@@ -151,7 +151,7 @@ impl Switcher {
             Err(_) => "a cluster is not responding".to_owned(),
         };
         vec![format!(
-            "the offsets of groups that have stayed on {} are not copied, so repeat the command \
+            "the offsets of groups that stayed on {} were not synced, so run the command again \
              before they move: {cause}",
             self.source_name()
         )]
@@ -162,11 +162,11 @@ impl Switcher {
 pub(super) fn event_of(error: RoundError) -> Event {
     match error {
         RoundError::Unreached(what) => {
-            Event::Waiting(format!("a broker does not respond about {what}"))
+            Event::Waiting(format!("a broker did not respond to a request for {what}"))
         }
         RoundError::Passing(reason) => Event::Waiting(reason),
         RoundError::Failed(reason) | RoundError::Said(reason) => {
-            Event::Obstacle(format!("the commits of groups cannot be copied: {reason}"))
+            Event::Obstacle(format!("consumer offsets cannot be synced: {reason}"))
         }
     }
 }

@@ -44,8 +44,8 @@ impl Switcher {
             result.obstacle = Some(obstacle.into());
         }
 
-        let active =
-            active.unwrap_or_else(|_| Err(format!("{} answers too slowly", self.source_name())));
+        let active = active
+            .unwrap_or_else(|_| Err(format!("{} is responding too slowly", self.source_name())));
         let active = active.unwrap_or_else(|reason| vec![format!("unknown: {reason}")]);
         result.active = active.into_iter().map(Arc::from).collect();
         result
@@ -94,7 +94,7 @@ fn obstacle_of(next_task: Option<Task>, progress: &mut Progress) -> Option<Strin
         // The commits of thousands of busy groups can take longer than a dry run may.
         None => (
             progress.timed_out(),
-            "; switch --yes makes the same check within its --timeout",
+            "; switch --yes repeats this check within its --timeout",
         ),
     };
 
@@ -136,6 +136,6 @@ mod tests {
     #[test]
     fn a_check_that_runs_out_of_time_points_to_the_real_switch() {
         let obstacle = obstacle_of(None, &mut at_check()).unwrap();
-        assert!(obstacle.ends_with("; switch --yes makes the same check within its --timeout"));
+        assert!(obstacle.ends_with("; switch --yes repeats this check within its --timeout"));
     }
 }

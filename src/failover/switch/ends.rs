@@ -30,7 +30,10 @@ pub(super) async fn read_offsets(
         let [offset] = response.map_err(|error| {
             cluster.request_refresh();
             let name = cluster.name();
-            format!("{name} gives no end of {partition}: {}", chain(&error))
+            format!(
+                "{name} did not report the end offset of {partition}: {}",
+                chain(&error)
+            )
         })?;
         offsets.insert(partition, offset);
     }
@@ -45,7 +48,7 @@ pub(super) async fn ask_source<T>(
     match timeout(SILENT, requests).await {
         Ok(response) => response.map_err(Event::Silent),
         Err(_) => Err(Event::Silent(format!(
-            "{} did not answer within {SILENT:?}",
+            "{} did not respond within {SILENT:?}",
             source.name()
         ))),
     }

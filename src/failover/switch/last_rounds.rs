@@ -16,14 +16,14 @@ pub(super) fn check_failures(
             RoundError::Failed(reason) | RoundError::Said(reason) => (reason, false),
         };
         let (subject, _) = job.words();
-        let message = format!("the last changes of {subject} are not copied: {reason}");
+        let message = format!("the latest changes to {subject} were not synced: {reason}");
 
         if is_retriable {
             return Err(Event::Waiting(message));
         }
         if job == JobName::Acls {
             return Err(Event::Obstacle(format!(
-                "{message}; or leave these ACLs out of [mirror.acls]"
+                "{message}; or exclude these ACLs in [mirror.acls]"
             )));
         }
         warnings.push(message);

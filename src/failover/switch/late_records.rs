@@ -58,8 +58,8 @@ pub(super) async fn late_records_warning(
         count => format!(" (and in {count} more)"),
     };
     Ok(Some(format!(
-        "{} has got records after the switch, in {partition} from offset {offset}{more}, and {} \
-         lacks them. Stop their producer",
+        "{} received records after the switch, in {partition} from offset {offset}{more}, and they \
+         are missing on {}. Stop their producer",
         context.source.name(),
         context.destination.name()
     )))

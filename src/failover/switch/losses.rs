@@ -22,14 +22,14 @@ impl Switcher {
         let group_warning = match self.uncopied_groups(topics).await {
             Ok(groups) if groups.is_empty() => None,
             Ok(groups) => Some(format!(
-                "[mirror.groups] leaves out {}, so {} lacks offsets of these groups. \
-                 Their consumers apply auto.offset.reset, and by default skip to the end",
+                "[mirror.groups] excludes {}, so {} has no offsets for these groups. Their \
+                 consumers will apply auto.offset.reset, which skips to the end by default",
                 abridged(&groups, 5),
                 self.destination_name()
             )),
             Err(error) => Some(format!(
-                "truemirror cannot check the offsets of the groups that [mirror.groups] leaves \
-                 out: {error}"
+                "truemirror cannot check the offsets of the groups that [mirror.groups] excludes: \
+                 {error}"
             )),
         };
 

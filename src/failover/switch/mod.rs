@@ -78,9 +78,9 @@ impl SwitchJob<'_> {
         let mirror = &context.mirror;
         warn!(
             %mirror,
-            "this process cannot record the switch, and the source may deny writes. The next \
-             coordinator goes on with the switch, or lifts the write fence. If the destination is \
-             lost, remove the ACLs that deny Write by hand: {} --list shows them",
+            "this process cannot record the switch, and the source may still deny writes. The next \
+             coordinator will resume the switch or remove the write fence. If the destination is \
+             lost, manually remove the ACLs that deny Write: {} --list shows them",
             context.source.tools().command("kafka-acls.sh")
         );
     }

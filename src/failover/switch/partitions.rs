@@ -201,7 +201,7 @@ impl Switcher {
         let Some(metadata) = metadata.filter(|metadata| is_same(topic_id, metadata)) else {
             // A broker that has just started may not know the topic yet.
             return Err(Event::Silent(format!(
-                "{} does not show topic {topic}, or has another topic of this name",
+                "{} does not list topic {topic}, or the topic was recreated",
                 self.source_name()
             )));
         };

@@ -168,8 +168,8 @@ impl<'s> SwitchRun<'s> {
                         warn!(
                             %mirror,
                             reason,
-                            "the switch waits no longer; if the source fails during the stop, the \
-                             way back can find a difference"
+                            "the switch has stopped waiting; if the source fails before it \
+                             completes, the reverse mirror may find diverged logs"
                         );
                     }
                     return self.stop(last_task_began).await;
@@ -288,7 +288,7 @@ impl<'s> SwitchRun<'s> {
         }
         if let Some(partition) = partitions.not_begun.first() {
             return Ok(Event::Waiting(format!(
-                "the copy of {partition} has not begun"
+                "mirroring of {partition} has not started"
             )));
         }
 
@@ -300,7 +300,7 @@ impl<'s> SwitchRun<'s> {
 
     fn add_warning(&mut self, warning: String) {
         let mirror = &self.switcher.context().mirror;
-        warn!(%mirror, warning, "the switch goes on with a warning");
+        warn!(%mirror, warning, "the switch continues with a warning");
         self.switch.warnings.push(warning.into());
     }
 
@@ -339,7 +339,7 @@ impl<'s> SwitchRun<'s> {
         }
 
         let topics = self.switch.topics.len();
-        info!(%mirror, topics, "the copy is complete: the switch stops its topics");
+        info!(%mirror, topics, "the standby has caught up: the switch is stopping its topics");
         self.switch.step = SwitchStep::Stop;
         self.record(SwitchStep::Writable, None).await
     }
@@ -410,14 +410,14 @@ impl<'s> SwitchRun<'s> {
         let source = self.switcher.source_name();
         let reading = late_records_warning(self.switcher.context(), &self.switch);
         let outcome = timeout(LAST_READING_TIMEOUT, reading).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(format!("{source} does not answer")));
+        let outcome = outcome.unwrap_or_else(|_| Err(format!("{source} is unreachable")));
 
         match outcome {
             Ok(None) => {}
             Ok(Some(warning)) => self.add_warning(warning),
             Err(reason) => self.add_warning(format!(
-                "the copy was complete at the switch, but later writes to {source} are unknown: \
-                 {reason}"
+                "the standby had caught up at the switch, but truemirror could not check {source} \
+                 for later writes: {reason}"
             )),
         }
     }
@@ -433,7 +433,7 @@ impl<'s> SwitchRun<'s> {
         let site = self.switcher.context().destination.name();
         warn!(
             ended_command = "switch", site, result = "given up", %mirror, switch = self.switch.id,
-            reason = reason.as_deref(), "the switch was given up; mirroring goes on"
+            reason = reason.as_deref(), "the switch was aborted; mirroring continues"
         );
         Ok(())
     }
@@ -452,7 +452,7 @@ impl<'s> SwitchRun<'s> {
         });
         if mirrored.len() < self.switch.topics.len() {
             self.add_warning(format!(
-                "the write fence stays at {source} for the topics that have failed over"
+                "the write fence stays on {source} for the topics that have failed over"
             ));
         }
 
@@ -461,13 +461,13 @@ impl<'s> SwitchRun<'s> {
             Ok(Ok(())) => return,
             Ok(Err(error)) => chain(&error).to_string(),
             Err(_) => format!(
-                "{source} does not answer. To get the command that removes the fence, run: \
+                "{source} is unreachable. To get the command that removes the fence, run: \
                  truemirror describe --mirror {}",
                 context.mirror
             ),
         };
         self.add_warning(format!(
-            "{source} may still deny writes; truemirror retries to lift the write fence: \
+            "{source} may still deny writes; truemirror keeps trying to remove the write fence: \
              {failure}"
         ));
     }

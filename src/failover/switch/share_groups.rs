@@ -34,8 +34,8 @@ impl Switcher {
         match self.read_share_groups().await {
             Ok(groups) => repeats_warning(&groups, topics, names),
             Err(error) => Some(format!(
-                "truemirror cannot count the finished records that share groups get again at \
-                 {}: {}",
+                "truemirror cannot count the acknowledged records that will be redelivered to \
+                 share groups on {}: {}",
                 names.destination,
                 chain(&error)
             )),
@@ -94,8 +94,8 @@ fn repeats_warning(
     }
 
     Some(format!(
-        "share groups can get finished records again at {}: {}. A group gets none \
-         again if {} reports a lag of 0 for it before the switch, which needs Kafka 4.2",
+        "acknowledged records may be redelivered to share groups on {}: {}. To avoid this, switch \
+         when {} reports a lag of 0 for the group, which requires Kafka 4.2",
         names.destination,
         abridged(&counts, NAMED_GROUPS),
         names.source

@@ -45,7 +45,7 @@ pub(super) fn check_partition(
 ) -> Result<CopyState, Event> {
     if value.state == PartitionState::Failed {
         let reason = value.error_message.as_deref();
-        let reason = reason.unwrap_or("no reason is known");
+        let reason = reason.unwrap_or("the reason is unknown");
         return Err(Event::Obstacle(format!("{partition} is FAILED: {reason}")));
     }
 
@@ -93,9 +93,9 @@ impl Writability {
         }
 
         match records.iter().find(|(_, record)| record.is_unfinished()) {
-            Some((topic, _)) => {
-                Self::NotYet(format!("topic {topic} does not have its own configs yet"))
-            }
+            Some((topic, _)) => Self::NotYet(format!(
+                "the configs of topic {topic} have not been restored yet"
+            )),
             None => Self::Writable,
         }
     }
@@ -204,12 +204,12 @@ mod tests {
             (
                 held.clone(),
                 None,
-                not_yet("topic orders does not have its own configs yet"),
+                not_yet("the configs of topic orders have not been restored yet"),
             ),
             (
                 denied,
                 None,
-                not_yet("topic orders does not have its own configs yet"),
+                not_yet("the configs of topic orders have not been restored yet"),
             ),
             (held, stopping.clone(), not_yet("orders-0 is STOPPING")),
             (topic(DesiredState::Mirroring), stopping, restarted),

@@ -17,8 +17,8 @@ pub enum WriteFenceError {
     NoAuthorizer,
 
     #[error(
-        "ACLs have no effect on clients that log in with IAM: deny \
-         kafka-cluster:WriteData in their policy, and switch without --fence"
+        "ACLs do not apply to clients that authenticate with IAM: deny kafka-cluster:WriteData in \
+         their policy, and switch without --fence"
     )]
     Iam,
 
@@ -26,10 +26,10 @@ pub enum WriteFenceError {
     MissingAlter { remedy: String },
 
     #[error(
-        "the write fence would be the first ACL of {} at {cluster}. With \
-         allow.everyone.if.no.acl.found=true the first ACL of a topic locks out all its clients, \
-         truemirror too. Switch without --fence, or first allow your clients, and then \
-         truemirror: {grant}",
+        "the write fence would be the first ACL for {} on {cluster}. With \
+         allow.everyone.if.no.acl.found=true, the first ACL on a topic locks out all its clients, \
+         including truemirror. Switch without --fence, or first grant access to your clients, and \
+         then to truemirror: {grant}",
         in_words(.topics)
     )]
     FirstAcl {
@@ -49,18 +49,18 @@ pub enum WriteFenceError {
     },
 
     #[error(
-        "cannot set the write fence: truemirror does not copy {} any more",
+        "cannot set the write fence: truemirror no longer mirrors {}",
         in_words(.topics)
     )]
     NotMirrored { topics: Vec<Arc<str>> },
 
     /// truemirror changes ACLs only at the cluster that it knows as the mirror's source.
-    #[error("{cluster} has not answered yet, or is another cluster than the one that was copied")]
+    #[error("{cluster} has not responded yet, or is not the cluster that was mirrored")]
     UnconfirmedSource { cluster: String },
 
     #[error(
-        "cannot remove the write fence, so producers cannot write to {} at {cluster}: {cause}. \
-         truemirror retries. To remove it yourself: {command}",
+        "cannot remove the write fence, so producers cannot write to {} on {cluster}: {cause}. \
+         truemirror keeps trying. To remove it manually, run: {command}",
         in_words(.topics)
     )]
     NotRemoved {

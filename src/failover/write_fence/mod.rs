@@ -164,7 +164,7 @@ impl WriteFence {
             info!(
                 mirror = %self.context.mirror,
                 topics = new_rules.len(),
-                "write fence set: an ACL denies Write at the source to everybody except super users"
+                "write fence set: an ACL denies Write on the source to all users except superusers"
             );
         }
         Ok(())
@@ -204,7 +204,7 @@ impl WriteFence {
             info!(
                 mirror = %self.context.mirror,
                 topics = owned.len(),
-                "write fence removed: producers can write at the source"
+                "write fence removed: producers can write to the source"
             );
         }
 
@@ -246,12 +246,12 @@ impl WriteFence {
 
     fn describe(&self, topics: &[Arc<str>], state: FenceState) -> String {
         let next = match state {
-            FenceState::Standing => "It stays until a mirror copies into that cluster",
-            _ => "No switch needs it, and truemirror removes it as soon as it can",
+            FenceState::Standing => "It stays until a reverse mirror takes it over",
+            _ => "It is no longer needed, and truemirror will remove it as soon as it can",
         };
         format!(
-            "the write fence of a switch denies Write on {} at {}. {next}. To remove it \
-             yourself: {}",
+            "the write fence of a switch denies Write for {} on {}. {next}. To remove it manually, \
+             run: {}",
             in_words(topics),
             self.context.source.name(),
             self.context.source.tools().allow_writes_to_each(topics)
@@ -319,8 +319,8 @@ impl WriteFence {
             let MirrorContext { states, mirror, .. } = &self.context;
             warn!(
                 %mirror,
-                "somebody has removed the write fence of {} at the source, so a forgotten producer \
-                 can write there again. {KEEP_FENCE}",
+                "the write fence for {} on the source was removed outside truemirror, so a \
+                 forgotten producer can write there again. {KEEP_FENCE}",
                 in_words(&removed)
             );
             // Without a pair, the removal is the last step of a migration.

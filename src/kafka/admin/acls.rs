@@ -247,13 +247,13 @@ pub async fn no_super_user(
     if !denied.is_empty() {
         let names: Vec<&str> = denied.iter().map(|operation| operation.name()).collect();
         return Ok(Some(format!(
-            "it lacks the cluster operations {}",
+            "it is missing the cluster permissions {}",
             names.join(", ")
         )));
     }
 
     let may_describe = may_describe_group(connection, group, timeout).await?;
-    Ok((!may_describe).then(|| "it may not describe every group".to_owned()))
+    Ok((!may_describe).then(|| "it is not authorized to describe every group".to_owned()))
 }
 
 #[cfg(test)]

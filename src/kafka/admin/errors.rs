@@ -50,7 +50,7 @@ pub enum AdminError {
         refusal: Refusal,
     },
     /// The response does not contain the topic or group that was requested.
-    #[error("the answer to {api} does not contain {subject}")]
+    #[error("the response to {api} does not contain {subject}")]
     LeftOut {
         /// The name of the request.
         api: &'static str,

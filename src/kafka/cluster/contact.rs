@@ -72,7 +72,7 @@ impl Contact {
 
         if earlier_error.is_some() {
             let cluster = &self.cluster;
-            info!(cluster, mirror = %self.mirror, side = %self.side, "cluster answers again");
+            info!(cluster, mirror = %self.mirror, side = %self.side, "cluster is reachable again");
         }
     }
 

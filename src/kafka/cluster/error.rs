@@ -87,14 +87,15 @@ impl ClusterError {
         match self {
             Self::Labelled { label, error } => error.message(label),
             Self::Connect { side, source } => connect_message(name(side), label, source.decisive()),
-            Self::Request { side, source } => {
-                Message::caused(format!("{} did not answer Metadata", name(side)), source)
-            }
+            Self::Request { side, source } => Message::caused(
+                format!("{} did not respond to Metadata", name(side)),
+                source,
+            ),
             Self::ClosedAtOnce { side, source } => {
                 let text = format!(
-                    "{} closes connections at their first request: its listener probably asks for \
-                     a login, set protocol to SASL_PLAINTEXT or SASL_SSL, or use the port of a \
-                     listener without SASL",
+                    "{} closes connections after the first request: its listener probably requires \
+                     authentication. Set protocol to SASL_PLAINTEXT or SASL_SSL, or use a listener \
+                     without SASL",
                     name(side)
                 );
                 Message::caused(text, source)
@@ -149,7 +150,7 @@ impl<'e> Message<'e> {
 
 /// A cluster that refuses us must not look like a dead one, or the operator fails over.
 fn connect_message<'e>(name: &str, label: &Label, error: &'e ConnectError) -> Message<'e> {
-    let answers = |address: &Address| format!("{name} answers at {address}");
+    let answers = |address: &Address| format!("{name} is reachable at {address}");
 
     match error {
         ConnectError::Login { address, source } if !source.is_unanswered() => {
@@ -178,19 +179,19 @@ fn login_message<'e>(answers: &str, label: &Label, error: &'e LoginError) -> Mes
             };
             let place = label.secret.as_ref().map(|place| format!(" in {place}"));
             Message::complete(format!(
-                "{answers}, but refused the {mechanism} login of {user:?}{words}: if it has this \
-                 user, correct the {secret}{}",
+                "{answers}, but rejected the {mechanism} credentials of {user:?}{words}: if this \
+                 user exists, correct the {secret}{}",
                 place.unwrap_or_default()
             ))
         }
-        error => Message::caused(format!("{answers}, but the login failed"), error),
+        error => Message::caused(format!("{answers}, but authentication failed"), error),
     }
 }
 
 fn tls_text(answers: &str, label: &Label, error: &TlsError) -> String {
     let (fact, file) = match error {
         TlsError::Refused { alert, why } => (
-            format!("refused the TLS handshake ({alert}): {why}"),
+            format!("rejected the TLS handshake ({alert}): {why}"),
             label.certificate.as_ref(),
         ),
         _ if error.may_lack_authority() => (error.to_string(), label.authorities.as_ref()),
@@ -232,8 +233,9 @@ mod tests {
             pause: Duration::from_secs(1),
             last: Arc::new(refused.clone()),
         };
-        let wrong_password = "eu answers at b:9093, but refused the SCRAM-SHA-512 login of \
-                              \"mirror\": if it has this user, correct the password in /secret";
+        let wrong_password = "eu is reachable at b:9093, but rejected the SCRAM-SHA-512 \
+                              credentials of \"mirror\": if this user exists, correct the password \
+                              in /secret";
         let label = Arc::new(Label {
             name: Some("eu".into()),
             secret: Some("/secret".into()),
@@ -246,18 +248,18 @@ mod tests {
             (login(paused), wrong_password),
             (
                 certificate("is foreign"),
-                "eu answers at b:9093, but its certificate is foreign; check /ca",
+                "eu is reachable at b:9093, but its certificate is foreign; check /ca",
             ),
             (
                 certificate("has expired"),
-                "eu answers at b:9093, but its certificate has expired",
+                "eu is reachable at b:9093, but its certificate has expired",
             ),
             (
                 tls(TlsError::Refused {
                     alert: "A".into(),
                     why: "no",
                 }),
-                "eu answers at b:9093, but refused the TLS handshake (A): no; check /cert",
+                "eu is reachable at b:9093, but rejected the TLS handshake (A): no; check /cert",
             ),
             (
                 ConnectError::NoAddress { host: "b".into() },

@@ -11,7 +11,7 @@ use crate::network::pool::Key;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Hindrance {
     /// A broker has named its versions, but the login has not succeeded.
-    #[error("no login at {broker}: {cause}")]
+    #[error("cannot authenticate with {broker}: {cause}")]
     Login {
         /// The address of the broker.
         broker: String,
@@ -19,7 +19,9 @@ pub enum Hindrance {
         cause: String,
     },
     /// A broker has muted the connection for Metadata.
-    #[error("a quota holds up truemirror's requests: raise the quota of its user or client id")]
+    #[error(
+        "a quota is throttling truemirror's requests: raise the quota for its user or client id"
+    )]
     Throttled,
 }
 

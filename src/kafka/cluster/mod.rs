@@ -731,8 +731,8 @@ impl ClusterState {
             for topic in lower.expired(leaders, metadata, Instant::now()) {
                 info!(
                     side = %self.options.side, %topic,
-                    "leader epochs have gone back, as after a restore of disks; truemirror follows \
-                     them"
+                    "leader epochs have decreased, as happens after restoring disks; truemirror \
+                     accepts the new values"
                 );
                 Arc::make_mut(leaders).topics.remove(&topic);
             }

@@ -51,15 +51,14 @@ impl Tools {
     pub fn new(options: &ClusterOptions) -> Self {
         let server = options.bootstrap_servers.first();
         let server = server.cloned().unwrap_or_default();
-        // Not named after the side: on the way back, the password of one cluster would go to the
-        // other.
-        let stem = server.replace(['[', ']'], "").replace(':', "-");
+        let label = options.secured.label.as_ref();
+        let admin_file = admin_file(label.and_then(|label| label.name.as_deref()), &server);
         let is_secured = !options.secured.is_plaintext();
         Self {
             side: options.side,
             name: options.name().to_owned(),
             server,
-            admin_file: is_secured.then(|| format!("admin-{stem}.properties")),
+            admin_file: is_secured.then_some(admin_file),
             login: options.secured.clone(),
             principal: None,
         }
@@ -183,7 +182,7 @@ impl Tools {
     /// The end of a message about a missing right.
     pub fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
         let command = self.grant(operations, resources);
-        format!("grant it at {}: {command}", self.name)
+        format!("grant it on {}: {command}", self.name)
     }
 
     /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
@@ -236,6 +235,18 @@ impl Tools {
             self.command("kafka-acls.sh"),
             topics.join(" --topic ")
         )
+    }
+}
+
+/// The file with an administrator's client properties. It is never named after the side: after a
+/// failback, the password of one cluster would go to the other.
+pub fn admin_file(cluster_name: Option<&str>, server: &str) -> String {
+    match cluster_name {
+        Some(name) => format!("{name}-admin.properties"),
+        None => {
+            let address = server.replace(['[', ']'], "").replace(':', "-");
+            format!("admin-{address}.properties")
+        }
     }
 }
 

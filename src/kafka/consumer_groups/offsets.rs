@@ -50,7 +50,7 @@ pub enum GroupCallError {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The broker refused the whole request.
-    #[error("{api} was refused: {code}")]
+    #[error("{api} was rejected: {code}")]
     Refused {
         /// The name of the request.
         api: &'static str,

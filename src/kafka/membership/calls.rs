@@ -32,17 +32,17 @@ const GROUP: i8 = 0;
 /// Why a request has no usable response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
-    #[error("cannot reach the coordinator of the group")]
+    #[error("cannot reach the group coordinator")]
     Connect(#[from] ConnectError),
-    #[error("cannot find out where the coordinator of the group listens")]
+    #[error("cannot find the address of the group coordinator")]
     Cluster(#[from] ClusterError),
-    #[error("no answer of the group's coordinator")]
+    #[error("no response from the group coordinator")]
     Request(#[from] RequestError),
-    #[error("broker {broker} did not take a connection within {after:?}")]
+    #[error("broker {broker} did not accept a connection within {after:?}")]
     Slow { broker: BrokerId, after: Duration },
-    #[error("{api} was refused: {code}")]
+    #[error("{api} was rejected: {code}")]
     Refused { api: &'static str, code: ErrorCode },
-    #[error("the answer to FindCoordinator names no coordinator")]
+    #[error("the FindCoordinator response contains no coordinator")]
     NoCoordinator,
     #[error("cannot encode a message to the group")]
     Encode(#[from] EncodeError),

@@ -43,7 +43,7 @@ impl GroupMember {
             }
             Ok((sent, ErrorCode::REBALANCE_IN_PROGRESS)) => {
                 self.lease.renew(sent);
-                return Err(MemberError::Rejoin("others join or leave"));
+                return Err(MemberError::Rejoin("other members are joining or leaving"));
             }
             Ok((_, code)) => self.on_refusal("Heartbeat", code),
             Err(error) => error.into(),
@@ -155,13 +155,15 @@ impl GroupMember {
             ErrorCode::UNKNOWN_MEMBER_ID => {
                 self.note_missed_generation();
                 self.member_id = "".into();
-                MemberError::Rejoin("the group does not know us any more")
+                MemberError::Rejoin("this member is no longer known to the group")
             }
             ErrorCode::ILLEGAL_GENERATION => {
                 self.note_missed_generation();
-                MemberError::Rejoin("the group went on without us")
+                MemberError::Rejoin("the group has rebalanced without this member")
             }
-            ErrorCode::REBALANCE_IN_PROGRESS => MemberError::Rejoin("others join or leave"),
+            ErrorCode::REBALANCE_IN_PROGRESS => {
+                MemberError::Rejoin("other members are joining or leaving")
+            }
             ErrorCode::INVALID_SESSION_TIMEOUT
             | ErrorCode::INVALID_GROUP_ID
             | ErrorCode::INCONSISTENT_GROUP_PROTOCOL => MemberError::Fatal(GroupError::Refused {
@@ -189,7 +191,7 @@ impl GroupMember {
         let group = &self.options.group_id;
         if self.failures >= warning_threshold && !self.warned {
             self.warned = true;
-            warn!(%group, error = %message, "cannot take part in the group: truemirror retries");
+            warn!(%group, error = %message, "cannot join the group: truemirror retries");
         } else {
             debug!(%group, failures = self.failures, error = %message, "group call failed");
         }
@@ -198,7 +200,7 @@ impl GroupMember {
     pub(super) fn note_success(&mut self) {
         self.failures = 0;
         if std::mem::take(&mut self.warned) {
-            info!(group = %self.options.group_id, "takes part in the group again");
+            info!(group = %self.options.group_id, "rejoined the group");
         }
     }
 

@@ -404,7 +404,7 @@ impl GroupMember {
                     self.holdings.publish(|_| {});
                 }
                 if self.awaited {
-                    return Ok("others wait for our word");
+                    return Ok("other members are waiting for this member to rejoin");
                 }
             }
 
@@ -470,7 +470,7 @@ impl GroupMember {
                     return;
                 }
                 Ok(Err(error)) => chain(&error).to_string(),
-                Err(_) => format!("no answer within {after:?}"),
+                Err(_) => format!("no response within {after:?}"),
             };
             self.calls.forget_coordinator();
             self.pause(attempt).await;

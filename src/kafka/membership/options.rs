@@ -99,8 +99,8 @@ impl StateTopicName {
 pub enum GroupError {
     /// Another process with our id is running.
     #[error(
-        "another process with group.member_id {sidecar_id:?} works in group {group_id:?} and \
-         answers at {address}; stop it, or set another group.member_id for this one"
+        "another process with group.member_id {sidecar_id:?} is running in group {group_id:?} at \
+         {address}; stop it, or set a different group.member_id for this one"
     )]
     Twin {
         /// The group.
@@ -123,7 +123,7 @@ pub enum GroupError {
         sidecar_id: Arc<str>,
     },
     /// The coordinator refuses the request, and would refuse it again.
-    #[error("the coordinator of group {group_id:?} refuses {api}: {code}{}", hint(*.code))]
+    #[error("the coordinator of group {group_id:?} rejected {api}: {code}{}", hint(*.code))]
     Refused {
         /// The group.
         group_id: Arc<str>,
@@ -148,7 +148,7 @@ fn hint(code: ErrorCode) -> &'static str {
              group.max.session.timeout.ms"
         }
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
-            "; others use this group id: choose one that is truemirror's alone"
+            "; another application uses this group id: choose one that only truemirror uses"
         }
         _ => "",
     }

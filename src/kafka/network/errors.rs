@@ -19,7 +19,7 @@ use truemirror_wire::sasl::{Mechanism, ScramError};
 #[non_exhaustive]
 pub enum LostReason {
     /// We closed the connection, or its last handle was dropped.
-    #[error("closed here")]
+    #[error("closed locally")]
     Closed,
     /// The broker closed the connection.
     #[error("closed by the broker")]
@@ -28,7 +28,7 @@ pub enum LostReason {
     #[error("network error")]
     Io(#[source] io::Error),
     /// A request was not answered in time.
-    #[error("{api} was not answered within {after:?}")]
+    #[error("{api} timed out after {after:?}")]
     TimedOut {
         /// The request.
         api: &'static str,
@@ -39,10 +39,10 @@ pub enum LostReason {
     #[error("invalid frame length")]
     Length(#[source] FrameLengthError),
     /// The peer speaks another protocol.
-    #[error("the answer is in {0}")]
+    #[error("the response is in {0}")]
     OtherProtocol(&'static str),
     /// A response came that belongs to no request, or not to the next one.
-    #[error("answer {answered} came where {expected:?} was expected")]
+    #[error("received response {answered} while expecting {expected:?}")]
     Unexpected {
         /// The correlation id of the response.
         answered: i32,
@@ -54,7 +54,7 @@ pub enum LostReason {
     Header(#[source] DecodeError),
     /// The login could not be renewed. Brokers with `connections.max.reauth.ms` end a session that
     /// is not renewed in time.
-    #[error("the login could not be renewed")]
+    #[error("re-authentication failed")]
     Login(#[source] Arc<LoginError>),
     /// The task of the connection was stopped.
     #[error("the process is shutting down")]
@@ -64,9 +64,9 @@ pub enum LostReason {
 /// The broker and truemirror support no common version of an API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{api}: truemirror speaks versions {min} to {max}, the broker {}",
+    "{api}: truemirror supports versions {min} to {max}, the broker {}",
     .broker.map_or_else(
-        || "does not know this API".to_owned(),
+        || "does not support this API".to_owned(),
         |(min, max)| format!("{min} to {max}")
     )
 )]
@@ -86,7 +86,7 @@ pub struct UnsupportedVersion {
 #[non_exhaustive]
 pub enum RequestError {
     /// The connection was lost before the request was sent.
-    #[error("{api} was not sent: the connection is gone")]
+    #[error("{api} was not sent: the connection is closed")]
     NotSent {
         /// The request.
         api: &'static str,
@@ -95,7 +95,7 @@ pub enum RequestError {
         reason: Arc<LostReason>,
     },
     /// The connection was lost while the request was in flight.
-    #[error("the connection was lost before {api} was answered")]
+    #[error("the connection was lost before the response to {api}")]
     Lost {
         /// The request.
         api: &'static str,
@@ -104,7 +104,7 @@ pub enum RequestError {
         reason: Arc<LostReason>,
     },
     /// The broker did not answer in time.
-    #[error("{api} was not answered within {after:?}")]
+    #[error("{api} timed out after {after:?}")]
     TimedOut {
         /// The request.
         api: &'static str,
@@ -115,7 +115,7 @@ pub enum RequestError {
     #[error(transparent)]
     UnsupportedVersion(#[from] UnsupportedVersion),
     /// The response cannot be decoded.
-    #[error("the answer to {api} version {version} cannot be read")]
+    #[error("cannot parse the response to {api} version {version}")]
     Decode {
         /// The request.
         api: &'static str,
@@ -139,7 +139,7 @@ pub enum RequestError {
     #[error("Produce with acks = 0 is never answered and not sent")]
     NoAnswerAsked,
     /// Too many requests wait for responses. Nothing was sent.
-    #[error("{api} was not sent: {in_flight} requests are under way on this connection")]
+    #[error("{api} was not sent: {in_flight} requests are in flight on this connection")]
     QueueFull {
         /// The request.
         api: &'static str,
@@ -207,7 +207,7 @@ pub enum ConnectError {
         source: Arc<io::Error>,
     },
     /// The address did not answer in time.
-    #[error("{address} did not answer within {after:?}")]
+    #[error("{address} did not respond within {after:?}")]
     TimedOut {
         /// Name and address.
         address: String,
@@ -215,7 +215,7 @@ pub enum ConnectError {
         after: Duration,
     },
     /// The connection is open, but the broker did not name its versions.
-    #[error("{address} accepts connections, but does not answer as a Kafka broker")]
+    #[error("{address} accepts connections, but does not respond to Kafka requests")]
     Setup {
         /// The address of the broker.
         address: Address,
@@ -234,8 +234,9 @@ pub enum ConnectError {
     },
     /// The broker did not answer the first message of the TLS handshake.
     #[error(
-        "{address} did not answer the TLS handshake within {after:?}: it probably does not speak \
-         TLS there; set protocol to the same without SSL, or use the port of its SSL listener"
+        "{address} did not respond to the TLS handshake within {after:?}: this port probably does \
+         not use TLS; set protocol to PLAINTEXT or SASL_PLAINTEXT, or use the port of its SSL \
+         listener"
     )]
     NoHandshake {
         /// The address of the broker.
@@ -244,7 +245,7 @@ pub enum ConnectError {
         after: Duration,
     },
     /// The login failed.
-    #[error("no login at {address}")]
+    #[error("cannot authenticate with {address}")]
     Login {
         /// The address of the broker.
         address: Address,
@@ -255,9 +256,9 @@ pub enum ConnectError {
     /// A broker of another cluster answers. No more requests are sent to it.
     #[error(
         "{address} belongs to cluster {found}, not to cluster {expected}: correct \
-         advertised.listeners of the broker that has this address, or the bootstrap server, or \
-         the proxy that forwards the address. If the cluster was built anew, set its cluster_id = \
-         \"{found}\" in the configuration, and restart the processes beside it"
+         advertised.listeners of the broker that has this address, or the bootstrap server, or the \
+         proxy that forwards the address. If the cluster was rebuilt, set its cluster_id = \
+         \"{found}\" in the configuration, and restart the processes at its site"
     )]
     AnotherCluster {
         /// The address of the broker.
@@ -268,7 +269,7 @@ pub enum ConnectError {
         found: Arc<str>,
     },
     /// Metadata does not name this broker.
-    #[error("broker {id} is not among the brokers that the cluster names")]
+    #[error("broker {id} is not in the cluster's metadata")]
     UnknownBroker {
         /// The broker.
         id: BrokerId,
@@ -340,15 +341,15 @@ pub fn is_access_failure(error: &ConnectError) -> bool {
 #[non_exhaustive]
 pub enum LoginError {
     /// The password or the token file cannot be read.
-    #[error("cannot read the secret for the login")]
+    #[error("cannot read the secret for authentication")]
     Secret(#[source] Arc<SecretError>),
     /// There is no token for the login.
-    #[error("cannot get a token for the login")]
+    #[error("cannot get a token for authentication")]
     Token(#[source] Arc<TokenError>),
     /// No KDC answers, and no earlier ticket is valid.
     #[error(
-        "GSSAPI login as {principal} failed: no KDC responds over TCP ({failures}): bring one \
-         back, or name another one in krb5.conf or kerberos_kdcs"
+        "GSSAPI authentication as {principal} failed: no KDC responds over TCP ({failures}): \
+         restore one, or specify another one in krb5.conf or kerberos_kdcs"
     )]
     NoKdc {
         /// Our principal.
@@ -358,13 +359,13 @@ pub enum LoginError {
     },
     /// The listener does not ask for a login.
     #[error(
-        "the listener there does not ask for a login: set protocol to the same without SASL_, or \
-         use the port of its SASL listener"
+        "this listener does not use SASL: set protocol to PLAINTEXT or SSL, or use the port of its \
+         SASL listener"
     )]
     NotAsked,
     /// The broker does not offer the configured mechanism.
     #[error(
-        "the broker does not offer {mechanism}, but {offered}: {}",
+        "the broker does not offer {mechanism}, only {offered}: {}",
         mechanism_remedy(offered)
     )]
     Mechanism {
@@ -375,8 +376,8 @@ pub enum LoginError {
     },
     /// The broker refused the login.
     #[error(
-        "{mechanism} login as {user:?} was refused{words}: check the user name, the secret, and \
-         that the user has credentials for {mechanism} at the broker"
+        "{mechanism} authentication as {user:?} was rejected{words}: check the username and the \
+         secret, and that the user has {mechanism} credentials on the cluster"
     )]
     Refused {
         /// The mechanism.
@@ -389,7 +390,7 @@ pub enum LoginError {
     /// The last login was refused a moment ago. The next one waits, so that the broker does not
     /// lock the account.
     #[error(
-        "no new login for {} s, because the last login failed: {last}",
+        "waiting {} s before authenticating again, because the last attempt failed: {last}",
         pause.as_secs_f64().ceil()
     )]
     Paused {
@@ -411,7 +412,7 @@ pub enum LoginError {
     #[error("{0}")]
     Message(String),
     /// The broker did not answer.
-    #[error("no answer to the login")]
+    #[error("no response to the authentication request")]
     Request(#[source] RequestError),
 }
 
@@ -451,7 +452,7 @@ pub enum TokenError {
     #[error("the client secret is missing")]
     Secret(#[from] SecretError),
     /// The URL is not valid, or names no host.
-    #[error("{url:?} is no URL of a token endpoint")]
+    #[error("{url:?} is not a token endpoint URL")]
     Url {
         /// The URL.
         url: String,
@@ -469,7 +470,7 @@ pub enum TokenError {
         source: TlsError,
     },
     /// The endpoint did not answer the HTTP request.
-    #[error("the token endpoint {endpoint} does not answer: {words}")]
+    #[error("the token endpoint {endpoint} is not responding: {words}")]
     Http {
         /// Host and port.
         endpoint: String,
@@ -477,7 +478,7 @@ pub enum TokenError {
         words: String,
     },
     /// The endpoint refused the request.
-    #[error("the token endpoint {endpoint} refuses with {status}{words}")]
+    #[error("the token endpoint {endpoint} rejected the request with {status}{words}")]
     Refused {
         /// Host and port.
         endpoint: String,
@@ -487,7 +488,7 @@ pub enum TokenError {
         words: String,
     },
     /// The command gave no token.
-    #[error("the command {command} gives no token: {words}")]
+    #[error("the command {command} returned no token: {words}")]
     Command {
         /// The program.
         command: String,
@@ -495,7 +496,7 @@ pub enum TokenError {
         words: String,
     },
     /// The endpoint accepted the request, but its response has no token.
-    #[error("the answer of the token endpoint {endpoint} has no access_token")]
+    #[error("the response from the token endpoint {endpoint} has no access_token")]
     NoToken {
         /// Host and port.
         endpoint: String,

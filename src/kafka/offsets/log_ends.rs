@@ -22,15 +22,15 @@ use crate::network::errors::{ConnectError, RequestError};
 /// Why the ends of a log are unknown.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum EndsError {
-    #[error("the partition has no leader at the {0}")]
+    #[error("the partition has no leader on the {0}")]
     NoLeader(Side),
-    #[error("{side} broker {broker} does not respond")]
+    #[error("{side} broker {broker} is not responding")]
     Connect {
         side: Side,
         broker: BrokerId,
         source: ConnectError,
     },
-    #[error("{side} broker {broker} does not respond")]
+    #[error("{side} broker {broker} is not responding")]
     Request {
         side: Side,
         broker: BrokerId,

@@ -68,7 +68,7 @@ pub enum PartitionError {
         message: Option<Arc<str>>,
     },
     /// The response does not contain the partition.
-    #[error("the broker's answer does not contain the partition")]
+    #[error("the broker's response does not contain the partition")]
     LeftOut,
 }
 

@@ -18,7 +18,7 @@ use crate::network::errors::{ConnectError, RequestError, is_retriable_leader_err
 
 /// A failed look-up. The text includes all causes.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the {side} does not look up a time in {partition}: {cause}")]
+#[error("timestamp lookup failed on the {side} for {partition}: {cause}")]
 pub struct LookUpError {
     pub side: Side,
     pub partition: TopicPartition,

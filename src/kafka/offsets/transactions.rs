@@ -52,11 +52,11 @@ pub enum TransactionsError {
         broker: BrokerId,
         cause: Box<Self>,
     },
-    #[error("partition {partition} of {TRANSACTION_STATE} has no leader at the {side}")]
+    #[error("partition {partition} of {TRANSACTION_STATE} has no leader on the {side}")]
     NoCoordinator { side: Side, partition: i32 },
     #[error("the {0} gives an empty response to DescribeTransactions")]
     EmptyResponse(Side),
-    #[error("{partition} has no leader at the {side}")]
+    #[error("{partition} has no leader on the {side}")]
     NoLeader {
         side: Side,
         partition: TopicPartition,

@@ -116,7 +116,7 @@ pub async fn obstacle(
             Ok(()) => {}
             Err(error) if is_lasting(&error) => {
                 return Ok(Some(format!(
-                    "the destination refuses the topic configs that make its cleaner remove \
+                    "the destination rejects the topic configs that make its log cleaner remove \
                      fillers: {}",
                     chain(&error)
                 )));
@@ -171,7 +171,7 @@ async fn fault_at(
             let tools = destination.tools();
             let remedy = tools.remedy(&["DescribeConfigs"], &["--cluster"]);
             Ok(Some(format!(
-                "may be off: truemirror may not read its settings; {remedy}"
+                "may be off: truemirror is not authorized to read its settings; {remedy}"
             )))
         }
         Err(error) if is_lasting(&error) => Ok(Some(format!(

@@ -76,7 +76,7 @@ pub enum FetchError {
         source: ConnectError,
     },
     /// The broker did not answer.
-    #[error("broker {broker} did not answer Fetch")]
+    #[error("broker {broker} did not respond to Fetch")]
     Request {
         /// The broker.
         broker: BrokerId,
@@ -85,7 +85,7 @@ pub enum FetchError {
         source: RequestError,
     },
     /// The broker refuses the whole request.
-    #[error("broker {broker} refuses Fetch with {code}")]
+    #[error("broker {broker} rejected Fetch with {code}")]
     Refused {
         /// The broker.
         broker: BrokerId,

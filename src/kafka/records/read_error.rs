@@ -59,7 +59,7 @@ pub enum ReadError {
         last: Box<TransientError>,
     },
     /// The broker refuses, and would refuse again.
-    #[error("{partition}: the broker refuses to give offset {position}: {code}")]
+    #[error("{partition}: the broker rejected a fetch at offset {position}: {code}")]
     Refused {
         /// The partition.
         partition: TopicPartition,
@@ -93,7 +93,7 @@ pub enum ReadError {
         source: RecordsError,
     },
     /// The responses do not contain the offset that was requested.
-    #[error("{partition}: the broker's answers do not have offset {position}")]
+    #[error("{partition}: the broker's responses do not contain offset {position}")]
     NoProgress {
         /// The partition.
         partition: TopicPartition,
@@ -119,20 +119,18 @@ pub enum TransientError {
     #[error(transparent)]
     Metadata(#[from] ClusterError),
     /// Metadata did not arrive in time.
-    #[error("the cluster does not name the leader of the partition")]
+    #[error("the cluster reports no leader for the partition")]
     MetadataLate,
     /// The broker answered with a retriable error.
     #[error("{0}")]
     Refused(ErrorCode),
     /// The response does not contain the partition. Brokers send such responses when they throttle
     /// us.
-    #[error("the broker's answer does not contain the partition")]
+    #[error("the broker's response does not contain the partition")]
     LeftOut,
     /// The log has records there, but the responses hold none. The broker's tiered storage may be
     /// late.
-    #[error(
-        "the broker has offsets up to {watermark}, but its answers hold no batch from there on"
-    )]
+    #[error("the broker has offsets up to {watermark}, but returns no further batch")]
     NoBatch {
         /// The last stable offset (read_committed) or the high watermark.
         watermark: i64,

@@ -61,7 +61,7 @@ pub enum ProducerError {
     Fenced,
     #[error("transaction.max.timeout.ms of the brokers is below 1000")]
     TimeoutTooLow,
-    #[error("{api} was refused: {code}")]
+    #[error("{api} was rejected: {code}")]
     Refused { api: &'static str, code: ErrorCode },
     #[error("{api} has failed for {PATIENCE:?}: {cause}")]
     Unavailable { api: &'static str, cause: String },

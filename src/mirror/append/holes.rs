@@ -56,9 +56,9 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
                 topic = %name.topic,
                 partition = name.partition,
                 offset = hole.first_offset,
-                "control records fill this gap, so a look-up of an earlier time can find no \
-                 offset until the first segment of the copy is deleted; run truemirror verify \
-                 before you reset a group by time"
+                "control records fill this gap, so a timestamp lookup for an earlier time may find \
+                 no offset until the first segment is deleted; run truemirror verify before you \
+                 reset a group by time"
             );
         }
         partition.queue_mut().begin_hole(Instant::now());

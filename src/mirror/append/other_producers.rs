@@ -77,9 +77,9 @@ pub(super) fn take_response(others: &mut OtherProducers, response: OthersRespons
             if others.right_checked(result, now) {
                 info!(
                     mirror = %cx.name,
-                    "the destination may hide topics with other producers; backlogs slow down \
-                     whenever a broker answers late; grant Describe on all topics (--topic '*'), \
-                     or set mirror.append.back_off = false"
+                    "the destination may have other producers on topics that truemirror cannot \
+                     see, so catch-up slows down whenever a broker responds slowly; grant Describe \
+                     on all topics (--topic '*'), or set mirror.append.back_off = false"
                 );
             }
         }
@@ -95,8 +95,8 @@ pub(super) fn take_response(others: &mut OtherProducers, response: OthersRespons
                 info!(
                     mirror = %cx.name,
                     broker = %leader,
-                    "other producers write to the destination broker; backlogs slow down while it \
-                     answers late; mirror.append.back_off = false copies at full speed"
+                    "other producers write to the destination broker, so catch-up slows down while \
+                     it responds slowly; set mirror.append.back_off = false for full speed"
                 );
             }
         }

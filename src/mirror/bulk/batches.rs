@@ -153,7 +153,7 @@ pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
             topic = %name.topic,
             partition = name.partition,
             reason = message,
-            "the destination has refused three batches of a bulk fill; control records fill the \
+            "the destination rejected three batches of a bulk fill; control records fill the \
              remaining holes, which is slower"
         );
     }

@@ -95,7 +95,7 @@ impl Bulks {
                     partition = name.partition,
                     offset,
                     ?stage,
-                    "the bulk fill of holes goes to its next stage"
+                    "the bulk fill is moving to its next stage"
                 );
                 warn_of_remains(partition, stage, cx);
             }

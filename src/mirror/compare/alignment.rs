@@ -44,7 +44,7 @@ const STOPPED_EMPTY_AT_ONCE: usize = 16;
 
 /// The reason of a partition whose topic is
 /// [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
-const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
+const NOT_LISTED: &str = "waiting for both clusters to list the topic";
 
 #[derive(Debug, Default)]
 pub(crate) struct Aligner {

@@ -80,5 +80,5 @@ pub(super) fn cause_to_wait(
     // A marker can have landed after the end of the log was read, and before the coordinators
     // responded.
     let has_grown = bounds.destination_last_stable_offset() > request.destination_log_end_offset;
-    has_grown.then(|| format!("{partition} has grown at the destination during the comparison"))
+    has_grown.then(|| format!("{partition} grew on the destination during the comparison"))
 }

@@ -151,7 +151,7 @@ fn refused(
         partition = name.partition,
         offset,
         %code,
-        "source refuses a fetch"
+        "source rejected a fetch"
     );
 
     match (code, partition.source().broker()) {

@@ -121,7 +121,7 @@ impl Partition {
                 topic = %self.name.topic,
                 partition = self.name.partition,
                 reason = reason_text::encode(&reason),
-                "partition falls behind"
+                "partition is falling behind"
             );
         }
     }

@@ -124,7 +124,7 @@ impl Partition {
             ),
             Reader::Nobody if is_refused => (REFUSED.to_owned(), "grant Delete on the topic"),
             Reader::Nobody => {
-                let waits = "waits for the destination to remove the records in front of a gap";
+                let waits = "waiting for the destination to delete the records before a gap";
                 return (self.state().trim() == Trim::InFlight)
                     .then(|| Reason::without_code(waits));
             }

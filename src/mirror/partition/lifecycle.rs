@@ -370,7 +370,7 @@ impl Partition {
                     %topic,
                     partition,
                     %state,
-                    "partition is paused or stopped, truemirror copies nothing into it"
+                    "partition is paused or stopped, so nothing is mirrored into it"
                 );
             }
             Report::NextProducerId { generation } => {

@@ -110,8 +110,8 @@ impl StopAccount {
                 topic = %name.topic,
                 partition = name.partition,
                 unconfirmed_from = offsets.first_offset,
-                "stopping with unconfirmed {offsets}; a record may be missing or shifted there, \
-                 so tell the owners of the topic"
+                "stopping with unconfirmed {offsets}; a record may be missing or shifted there, so \
+                 notify the topic owners"
             );
         }
 
@@ -126,17 +126,18 @@ impl StopAccount {
 
         let (message, reason) = match shortfall {
             Shortfall::SourceGone => (
-                "stopping while the source does not answer; the copy may lack the last records",
+                "stopping while the source is unreachable; the destination may be missing the \
+                 latest records",
                 None,
             ),
             Shortfall::NeverMirroring => (
-                "stopping before the partition was MIRRORING; the copy may lack records of the \
-                 source",
+                "stopping before the partition was MIRRORING; the destination may be missing \
+                 records",
                 None,
             ),
             Shortfall::Undecided => (
-                "stopping without the records from the last stable offset on; truemirror could \
-                 not read them at the source",
+                "stopping without the records after the last stable offset; truemirror could not \
+                 read them from the source",
                 None,
             ),
             Shortfall::Halted(reason) | Shortfall::Other(reason) => {

@@ -115,12 +115,12 @@ impl Leading {
             broker, end, goal, ..
         } = led.order;
         let facts = match (led.begun_at, &led.permits) {
-            (None, _) => format!("waits for a takeover as broker {broker}"),
+            (None, _) => format!("waiting for a takeover as broker {broker}"),
             (Some(_), None) => {
-                format!("waits until truemirror has given the partition back as broker {broker}")
+                format!("waiting for truemirror, as broker {broker}, to hand the partition back")
             }
             (Some(begun_at), Some(_)) => {
-                let activity = format!("leads the partition as broker {broker}");
+                let activity = format!("leading the partition as broker {broker}");
                 let spent = now.saturating_duration_since(begun_at);
                 let reached = led.reached.load(Ordering::Relaxed);
                 progress(&activity, end, reached, goal.max(reached), spent)

@@ -123,13 +123,13 @@ fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
             return recorded.map(reason_text::decode);
         }
         PartitionState::Unknown => {
-            "waits for the state topic at the destination: truemirror is loading it or cannot \
+            "waiting for the state topic on the destination: truemirror is loading it or cannot \
              read it"
                 .to_owned()
         }
         PartitionState::Stopping if partition.is_only_denied() => LIFTING.to_owned(),
         PartitionState::EpochFencing => {
-            "waits for the new leader at the source to confirm that it has the copied records"
+            "waiting for the new source leader to confirm that it has the mirrored records"
                 .to_owned()
         }
         _ => {
@@ -223,8 +223,8 @@ fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) 
     }
 
     Some(format!(
-        "catches up slowly because destination broker {} answers late; mirror.append.back_off \
-         = false copies at full speed",
+        "catching up slowly because destination broker {} is responding slowly; set \
+         mirror.append.back_off = false for full speed",
         lane.broker
     ))
 }
@@ -240,7 +240,7 @@ fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     if has_records {
         let broker = partition.destination().broker()?;
         return Some(format!(
-            "copies as fast as destination broker {broker} appends"
+            "limited by the append rate of destination broker {broker}"
         ));
     }
 
@@ -250,7 +250,7 @@ fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     }
     let broker = source.broker()?;
     Some(format!(
-        "copies as fast as source broker {broker} and the link to it deliver"
+        "limited by source broker {broker} or the network link to it"
     ))
 }
 
@@ -279,16 +279,16 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     let name = partition.name();
     let machine = partition.machine();
     let Some((broker, _)) = cx.parts.destination.leader(name) else {
-        return "waits for a leader at the destination".to_owned();
+        return "waiting for a leader on the destination".to_owned();
     };
     if !cx.ownership.holds(name) {
-        return "waits for contact to the group coordinator at the destination".to_owned();
+        return "waiting to reach the group coordinator on the destination".to_owned();
     }
     if !partition.recorded().is_settled() {
-        return "waits for the coordinator of the state topic to write its state".to_owned();
+        return "waiting for the coordinator of the state topic to write its state".to_owned();
     }
     if partition.state().works() && !cx.topics.is_held(&name.topic) {
-        return "waits for the held configs of the destination topic".to_owned();
+        return "waiting for the config overrides of the destination topic".to_owned();
     }
 
     if !machine.is_positioned()
@@ -296,7 +296,7 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     {
         let code = ErrorCode(code);
         return format!(
-            "waits for destination broker {broker}, which answered an append with {code}"
+            "waiting for destination broker {broker}, which responded to an append with {code}"
         );
     }
 
@@ -305,12 +305,12 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
         && partition.queue().is_empty()
         && partition.is_replicated())
     {
-        return format!("waits for destination broker {broker} or its followers");
+        return format!("waiting for destination broker {broker} or its followers");
     }
 
     match cx.parts.source.leader(name) {
-        Some((broker, _)) => format!("waits for an answer of source broker {broker}"),
-        None => "waits for a leader at the source".to_owned(),
+        Some((broker, _)) => format!("waiting for a response from source broker {broker}"),
+        None => "waiting for a leader on the source".to_owned(),
     }
 }
 
@@ -320,16 +320,15 @@ fn missing_batch(partition: &Partition) -> Option<String> {
     let reading = partition.queue().reading();
     if reading.is_at_fillers() {
         return Some(format!(
-            "waits for the mirror that copies into the source to remove its fillers from offset \
-             {} on; if that mirror has ended, remove them with kafka-delete-records.sh, or let \
-             the cleaner pass",
+            "waiting for the upstream mirror to remove its fillers from offset {} onward; if that \
+             mirror is gone, remove them with kafka-delete-records.sh, or wait for the log cleaner",
             reading.offset
         ));
     }
     reading.lacks_batch().then(|| {
         format!(
-            "waits for the source, which has offsets up to {} but gives no batch from offset {} \
-             on; truemirror retries",
+            "waiting for the source, which has offsets up to {} but returns no batch at offset {}; \
+             truemirror retries",
             ends.last_stable_offset.saturating_sub(1),
             reading.offset
         )
@@ -347,8 +346,8 @@ fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
     let offset = transaction.start_offset;
     let command = cx.parts.source.tools().abort_transaction(name, offset);
     Some(format!(
-        "waits for a transaction that producer id {} (epoch {}) has open at the source from \
-         offset {offset}{since}; if nobody will end it, abort it: {command}",
+        "waiting for a transaction that producer id {} (epoch {}) has open on the source from \
+         offset {offset}{since}; if it is hanging, abort it: {command}",
         transaction.producer_id, transaction.producer_epoch,
     ))
 }
@@ -362,7 +361,7 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
     };
 
     if let Some(prefix) = partition.state().prefix() {
-        let activity = "filling the offsets in front of the source's log";
+        let activity = "filling the offsets before the source's log start offset";
         return describe(
             activity,
             prefix.first_offset,
@@ -404,7 +403,7 @@ mod tests {
         assert_names(
             &mut harness,
             Limits::default(),
-            "source broker 1 and the link",
+            "source broker 1 or the network link",
         );
         let round_trips = [(
             harness.partition(key).source().fetcher().unwrap(),

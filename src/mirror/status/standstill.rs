@@ -57,7 +57,7 @@ pub(super) fn log(
                         lag_records = status.known_lag(),
                         seconds = now.saturating_duration_since(since).as_secs(),
                         reason = status.reason,
-                        "partition stands still; truemirror keeps trying"
+                        "partition is stalled; truemirror keeps trying"
                     );
                 }
             }
@@ -70,7 +70,7 @@ pub(super) fn log(
                     topic = %name.topic,
                     partition = name.partition,
                     %state,
-                    "partition no longer stands still"
+                    "partition is no longer stalled"
                 );
             }
             Some(Motion::GoesOn) | None => {}
@@ -82,7 +82,7 @@ pub(super) fn log(
         warn!(
             mirror = %cx.name,
             partitions,
-            "more partitions stand still; truemirror describe shows the reason of each"
+            "more partitions are stalled; truemirror describe shows the reason for each"
         );
     }
 }

@@ -82,8 +82,8 @@ pub(crate) fn undecided_read(
                     to_offset = undecided.end_offset.saturating_sub(1),
                     mirrored_end_offset = undecided.end_offset,
                     missing_offsets = %UNKNOWN,
-                    "stopping while transactions are open at the source; truemirror treats them \
-                     as aborted and does not copy their records"
+                    "stopping while transactions are open on the source; truemirror treats them as \
+                     aborted and does not mirror their records"
                 );
             }
             partition.note_open_transactions(open_producers.len());

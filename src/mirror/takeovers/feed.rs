@@ -85,7 +85,7 @@ impl fmt::Display for FeedError {
             Self::LeftOut => f.write_str("the source has left the partition out of its response"),
             Self::Refused { offset, code } => write!(
                 f,
-                "the source refuses a Fetch at offset {offset} with {code}"
+                "the source rejected a Fetch at offset {offset} with {code}"
             ),
             Self::Diverged { offset } => {
                 write!(f, "the source's log differs from offset {offset} on")

@@ -380,7 +380,7 @@ impl Takeovers {
             broker = takeover.broker_id().0,
             partitions = members.len(),
             with_records = feeds.len(),
-            "leading partitions as a broker to leave out offsets without records; their clients \
+            "leading partitions as a broker to skip offsets without records; their clients have to \
              wait meanwhile"
         );
         self.running = Some(Running::Leading {

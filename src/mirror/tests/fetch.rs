@@ -111,7 +111,7 @@ async fn only_a_batch_behind_it_proves_a_hole() {
     }
     let status = harness.status(key);
     let reason = status.reason.unwrap();
-    assert!(reason.contains("no batch from offset 10 on"), "{reason}");
+    assert!(reason.contains("no batch at offset 10"), "{reason}");
     assert_eq!(status.source_last_stable_offset, Some(30));
     let behind = Empties::default().batch(20, 30, usize::MAX, 0).unwrap();
     harness.fetched(key, response(30, 30, vec![behind]));

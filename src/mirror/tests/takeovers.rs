@@ -70,11 +70,11 @@ async fn only_a_slow_hole_gets_a_takeover() {
 async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
-    assert_eq!(harness.reason(key), "waits for a takeover as broker 900");
+    assert_eq!(harness.reason(key), "waiting for a takeover as broker 900");
     harness.pass(TICK);
     let reason = harness.reason(key);
     assert!(
-        reason.starts_with("leads the partition as broker 900, 10 to 59999999"),
+        reason.starts_with("leading the partition as broker 900, 10 to 59999999"),
         "{reason}"
     );
     harness.lead(Side::Destination, 900, 2);
@@ -105,7 +105,7 @@ async fn a_pause_waits_for_a_running_takeover_only() {
         harness.written(key, write_state(PartitionState::Pausing), Ok(Ok(2)));
         assert_eq!(harness.partition(key).is_drained(), !has_begun);
         if has_begun {
-            assert!(harness.reason(key).contains("has given the partition back"));
+            assert!(harness.reason(key).contains("to hand the partition back"));
             harness.end_takeover(Err(TakeoverError::Refused("withdrawn".to_owned())));
             let partition = harness.partition(key);
             assert!(partition.is_drained() && partition.takeover().may_lead());

@@ -25,15 +25,15 @@ const ACLS: Kind = Kind {
     check: "acls",
     right: ALTER,
     change: "create ACLs",
-    unsupported: "the cluster has no authorizer, truemirror copies no ACLs",
-    remedy: "set authorizer.class.name on its brokers, or empty mirror.acls.include",
+    unsupported: "the cluster has no authorizer, so ACLs are not synced",
+    remedy: "set authorizer.class.name on its brokers, or clear mirror.acls.include",
 };
 
 const QUOTAS: Kind = Kind {
     check: "quotas",
     right: ALTER_CONFIGS,
     change: "set quotas",
-    unsupported: "older than Kafka 2.6, truemirror copies no quotas",
+    unsupported: "older than Kafka 2.6, so quotas are not synced",
     remedy: "upgrade its brokers, or set mirror.quotas.sync = false",
 };
 
@@ -109,7 +109,7 @@ impl Kind {
                 Ok(rights) if lacks(rights, self.right) => {
                     let right = self.right.name;
                     let found = format!(
-                        "{name}: {right} on the cluster is missing, truemirror cannot {}",
+                        "{name}: {right} on the cluster is missing, so truemirror cannot {}",
                         self.change
                     );
                     let remedy = Remedy::grant(&connected.tools, &[right], &["--cluster"]);

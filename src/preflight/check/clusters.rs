@@ -59,7 +59,7 @@ const fn optional<R: Request>(without: &'static str) -> Need {
     }
 }
 
-const NO_GROUPS: &str = "offsets of consumer groups are not synced";
+const NO_GROUPS: &str = "consumer offsets are not synced";
 
 const SOURCE_NEEDS: &[Need] = &[
     need::<MetadataRequest>(),
@@ -67,7 +67,7 @@ const SOURCE_NEEDS: &[Need] = &[
     need::<ListOffsetsRequest>(),
     need::<DescribeConfigsRequest>(),
     optional::<DescribeProducersRequest>(
-        "truemirror cannot name a transaction that stays open and blocks its partitions",
+        "truemirror cannot identify a hanging transaction that blocks a partition",
     ),
     optional::<ListGroupsRequest>(NO_GROUPS),
     optional::<OffsetFetchRequest>(NO_GROUPS),
@@ -176,7 +176,7 @@ async fn check_connections(
             &check,
             label,
             RowCause::OtherCluster.observed(found),
-            "name only servers of one cluster in bootstrap_servers",
+            "list servers from only one cluster in bootstrap_servers",
         );
     }
 
@@ -217,30 +217,33 @@ async fn probe(
 fn remedy(error: &ConnectError) -> &'static str {
     match error {
         ConnectError::Resolve { .. } | ConnectError::NoAddress { .. } => {
-            "correct the host name, or add it to the DNS of this host"
+            "correct the host name, or make it resolvable from this host"
         }
         ConnectError::Tcp { .. } => {
-            "check that the broker runs, that the port is its listener, and that no firewall \
-             refuses the connection"
+            "check that the broker is running and listening on this port, and that no firewall \
+             rejects the connection"
         }
         ConnectError::TimedOut { .. } => {
             "check that the host is up, that no firewall drops packets, and that connect_timeout \
              is long enough"
         }
         ConnectError::Setup { .. } => {
-            "use the port of a broker, not of a controller, and set the security protocol of that \
-             listener: protocol in the security table, or security.protocol in its properties_file"
+            "use a broker port rather than a controller port, and match the listener's security \
+             protocol: set protocol in the security section, or security.protocol in its \
+             properties_file"
         }
         ConnectError::Tls { .. } | ConnectError::NoHandshake { .. } => {
-            "correct the protocol, the trusted authorities or the client certificate: in this \
-             cluster's security table, or security.protocol and ssl.* in its properties_file"
+            "correct the protocol, the trusted CAs or the client certificate: in this cluster's \
+             security section, or security.protocol and ssl.* in its properties_file"
         }
-        ConnectError::AnotherCluster { .. } => "make every address lead to brokers of one cluster",
+        ConnectError::AnotherCluster { .. } => {
+            "make sure that all addresses belong to the same cluster"
+        }
         ConnectError::Login { .. } => {
-            "correct the mechanism, the user or the secret: in this cluster's security table, or \
+            "correct the mechanism or the credentials: in this cluster's security section, or \
              sasl.* in its properties_file"
         }
-        _ => "look at the broker's log",
+        _ => "check the broker's log",
     }
 }
 
@@ -257,7 +260,8 @@ fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut C
             label,
             RowCause::Unreachable(discriminant(error)).observed(found),
             format!(
-                "this host must reach the address in advertised.listeners of broker {id}: {}",
+                "this host must be able to reach the address in advertised.listeners of broker \
+                 {id}: {}",
                 remedy(error)
             ),
         );
@@ -299,7 +303,7 @@ fn check_versions(connected: &Connected, label: &str, report: &mut CheckReport) 
                     &check,
                     label,
                     cause.observed(format!("{found}: {without}")),
-                    "nothing, or upgrade the broker",
+                    "upgrade the broker if you need this",
                 ),
             }
         }
@@ -333,7 +337,7 @@ mod tests {
             },
         ] {
             let said = remedy(&error);
-            let names_both = said.contains("security table") && said.contains("properties_file");
+            let names_both = said.contains("security section") && said.contains("properties_file");
             assert!(names_both, "{said}");
         }
     }

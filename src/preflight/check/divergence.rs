@@ -41,7 +41,7 @@ async fn check_deletion(pair: &Pair<'_>, report: &mut CheckReport) {
     let setting = settings.get("delete.topic.enable");
     if setting.is_some_and(|setting| setting.value.as_deref() == Some("false")) {
         let found = format!(
-            "{} has delete.topic.enable=false, so truemirror could not recreate a topic that differs",
+            "{} has delete.topic.enable=false, so truemirror could not recreate a diverged topic",
             pair.destination.name()
         );
         let remedy =
@@ -68,7 +68,7 @@ async fn check_recreation(
     }
 
     let found = format!(
-        "Create is missing for {}: truemirror could not recreate a topic that differs",
+        "Create is missing for {}: truemirror could not recreate a diverged topic",
         some(&lacking)
     );
     let tools = &destination.tools;
@@ -95,8 +95,8 @@ async fn check_rescue_topics(
     }
 
     let found = format!(
-        "a right is missing for the rescue topics {}: a topic with records that only \
-         {} has would stay FAILED",
+        "a permission is missing for the rescue topics {}: a topic with records that exist only on \
+         {} would stay FAILED",
         some(&prefixes),
         pair.destination.name()
     );

@@ -62,7 +62,7 @@ pub(super) async fn group(
         None => report.ok(
             GROUP,
             DESTINATION,
-            format!("{id}: no broker coordinates the group yet"),
+            format!("{id}: the group has no coordinator yet"),
         ),
     }
 }
@@ -76,7 +76,7 @@ fn check_described(
     report: &mut CheckReport,
 ) {
     if lacks(group.authorized_operations, READ) {
-        let found = format!("{id}: Read is missing, no process can join the group");
+        let found = format!("{id}: Read is missing, so no process can join the group");
         return report.fail(GROUP, DESTINATION, found, grant);
     }
 
@@ -86,7 +86,7 @@ fn check_described(
             || !["", PROTOCOL].contains(&&*group.protocol_data));
     if is_foreign {
         let found = format!(
-            "{id} has {members} members of another program, with protocol {} {}",
+            "{id} has {members} members from another application, with protocol {} {}",
             group.protocol_type, group.protocol_data
         );
         let remedy = "set group.id to a group that only truemirror uses";
@@ -96,7 +96,7 @@ fn check_described(
     report.ok(
         GROUP,
         DESTINATION,
-        format!("{id}, coordinated by broker {broker}, members now: {members}"),
+        format!("{id}, coordinated by broker {broker}, current members: {members}"),
     );
     loopback(group, report);
 }
@@ -122,8 +122,8 @@ fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
         hosts.len(),
         some(&advertised)
     );
-    let remedy = "set listener.bind and listener.advertised of each process to an address that \
-                  the other hosts reach, then restart it";
+    let remedy = "set listener.bind and listener.advertised of each process to an address that the \
+                  other hosts can reach, then restart it";
     report.warn(CHECK, DESTINATION, found, remedy);
 }
 

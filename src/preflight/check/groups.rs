@@ -42,7 +42,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     }
 
     if let Err(error) = configs(pair, report).await {
-        let remedy = "check again; if the error remains, look at the broker's log";
+        let remedy = "check again; if the error persists, see the broker's log";
         report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
     }
 }
@@ -72,7 +72,7 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
                     CHECK,
                     &pair.mirror.name,
                     RowCause::GroupRequestFailed.observed(found),
-                    "check again; if the error remains, look at the broker's log",
+                    "check again; if the error persists, see the broker's log",
                 );
             }
         }
@@ -98,7 +98,7 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
 
     let mut warn = |connected: &Connected, operations: &[&str], groups: &[Arc<str>]| {
         let found = format!(
-            "{} is missing at {} for {}: truemirror does not copy their configs",
+            "{} is missing on {} for {}: their group configs are not synced",
             operations.join(" or "),
             connected.name(),
             some(groups)
@@ -124,7 +124,7 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     let timeout = destination.time_limit;
     let Some(at_destination) = read_group_configs(cluster, &groups, timeout).await? else {
         let found = format!(
-            "{} is older than Kafka 4.0: {} lose their configs",
+            "{} is older than Kafka 4.0: the group configs of {} cannot be synced",
             destination.name(),
             some(&groups)
         );

@@ -60,7 +60,7 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         "start",
         label,
         format!(
-            "the copies of {} would leave out the oldest {left_out} offsets",
+            "mirroring of {} would skip the oldest {left_out} offsets",
             some(&names)
         ),
     );
@@ -80,14 +80,14 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
     });
     if !compacted.is_empty() {
         let found = format!(
-            "the copies of these compacted topics would lack keys: {}",
+            "these compacted topics would be missing keys on the destination: {}",
             some(&Vec::from_iter(compacted.keys()))
         );
         report.warn(
             "start",
             label,
             found,
-            "give these topics a mirror without mirror.topics.start",
+            "use a separate mirror without mirror.topics.start for these topics",
         );
     }
 

@@ -79,7 +79,8 @@ impl Rows<'_> {
     /// The row does not show the value: a secret can stand there by mistake.
     fn text(&mut self, table: &str, key: &str, value: &str) {
         if let Some(remedy) = variable_remedy(key, value) {
-            let found = format!("{table}.{key} has ${{...}}, which truemirror does not replace");
+            let found =
+                format!("{table}.{key} contains ${{...}}, which truemirror does not expand");
             self.report.warn(CHECK, self.side, found, remedy);
         }
     }
@@ -245,7 +246,8 @@ groups.include = "a,b"
         let rows: Vec<_> = rows.map(|row| (&*row.found, &*row.what_to_do)).collect();
         let wanted = [
             (
-                "destination.security.password_file has ${...}, which truemirror does not replace",
+                "destination.security.password_file contains ${...}, which truemirror does not \
+                 expand",
                 "set password_env to the name of the variable, without ${}",
             ),
             (

@@ -112,13 +112,13 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     if sites.other.is_some() && !report.has(Verdict::Fail) {
         for script in &scripts {
             let found = format!(
-                "a drill, a switch or a repair lacks rights at {}: {}",
+                "permissions for a drill, a switch or a repair are missing on {}: {}",
                 script.cluster,
                 report::some(&script.missing.in_words())
             );
             let remedy = Remedy {
                 grantee: script.grantee.clone(),
-                .."paste the commands below".into()
+                .."run the commands below".into()
             };
             report.warn("rights", "all", found, remedy);
         }
@@ -355,7 +355,8 @@ fn check_cluster_id(
             CHECK,
             &mirror.name,
             format!("{} has no cluster id", source.name()),
-            "nothing; truemirror cannot notice if the address leads to another cluster",
+            "make sure that the address is correct; truemirror cannot detect that it leads to a \
+             different cluster",
         );
     };
 
@@ -410,8 +411,8 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
             let tools = &destination.tools;
             let command = tools.grant(&["DescribeConfigs"], &["--cluster"]);
             let remedy = format!(
-                "{command}; without this right truemirror assumes Kafka's default of one day, and \
-                 check cannot test group.session_timeout"
+                "{command}; without this permission, truemirror assumes Kafka's default of one \
+                 day, and check cannot test group.session_timeout"
             );
             let found = chain(&error).to_string();
             report.warn(CHECK, DESTINATION, found, Remedy::with_grant(tools, remedy));

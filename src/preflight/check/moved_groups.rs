@@ -18,16 +18,16 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
     let sentences: Vec<String> = moved
         .places
         .iter()
-        .map(|(group, places)| format!("{} goes on at {}", in_prose(group), some(places)))
+        .map(|(group, places)| format!("{} resumes at {}", in_prose(group), some(places)))
         .collect();
     if !sentences.is_empty() {
         let found = format!(
-            "the repair takes the commits of these groups, and they skip no record: {}",
+            "the repair resets the offsets of these groups without skipping any records: {}",
             abridged(&sentences, SHOWN_GROUPS)
         );
         let remedy = format!(
-            "stop their consumers at {} until the repair is over; truemirror \
-             plan lists every group",
+            "stop their consumers on {} until the repair is complete; truemirror plan lists all \
+             groups",
             pair.destination.name()
         );
         report.warn(CHECK, mirror, found, remedy);
@@ -36,8 +36,8 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
     let hidden = moved.hidden();
     if !hidden.is_empty() {
         let found = format!(
-            "Describe is missing at {} for {}: if they read a topic that is \
-             repaired, they can skip records",
+            "Describe is missing on {} for {}: if they consume a topic that is repaired, they may \
+             skip records",
             pair.destination.name(),
             some(hidden)
         );
@@ -47,7 +47,7 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
     }
 
     if let Some(unknown) = &moved.unknown {
-        let found = format!("it is unknown which groups lose a commit: {unknown}");
+        let found = format!("cannot tell which groups would have their offsets reset: {unknown}");
         report.warn(CHECK, mirror, found, "check again");
     }
 }

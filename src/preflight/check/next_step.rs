@@ -25,7 +25,7 @@ pub(super) fn command_with_file(name: &str, file: &Path) -> String {
 pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
     if report.has(Verdict::Fail) {
         let check = sites.command("check")?;
-        return Some(format!("Correct each FAIL, then check again: {check}"));
+        return Some(format!("Fix each FAIL, then check again: {check}"));
     }
 
     let run = sites.command("run")?;
@@ -36,7 +36,7 @@ pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
     let mut lines = vec!["truemirror has not run yet. Start it at both sites.".to_owned()];
     for config in [&sites.own, other] {
         let site = config.destination.name.as_deref()?;
-        lines.push(format!("  beside {site}: {run} --site {}", quoted(site)));
+        lines.push(format!("  at {site}: {run} --site {}", quoted(site)));
     }
     Some(lines.join("\n"))
 }

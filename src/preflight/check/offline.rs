@@ -13,7 +13,7 @@ use super::report::CheckReport;
 use super::table::Findings;
 use super::{DESTINATION, literals, ports, service_access};
 
-const REMEDY: &str = "correct the table, or the file or variable that it names";
+const REMEDY: &str = "correct this section, or the file or variable that it refers to";
 
 /// `file` is where the configurations of the `sites` are from.
 pub fn check_offline(sites: &[Config], file: &Path) -> Findings {
@@ -40,8 +40,8 @@ fn check_site(config: &Config, file: &Path, report: &mut CheckReport) {
         if let Some(Sasl::Kerberos(login)) = &client.security.sasl
             && let Some(fault) = enctypes_fault(login)
         {
-            let remedy =
-                "no login works with this file: change it, or name another one in KRB5_CONFIG";
+            let remedy = "authentication cannot work with this file: fix it, or point KRB5_CONFIG \
+                          to a different one";
             report.warn(client.table, client.label, fault, remedy);
         }
     }

@@ -36,8 +36,8 @@ pub(super) fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         "topics",
         &pair.mirror.name,
         format!(
-            "these topics of {source} look like MirrorMaker 2's copies from {destination}, and \
-             the pair would copy them back: {}",
+            "these topics on {source} look like MirrorMaker 2's copies from {destination}, and the \
+             pair would mirror them back: {}",
             some(&copies)
         ),
         "add them to mirror.topics.exclude",

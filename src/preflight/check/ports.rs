@@ -24,8 +24,8 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         let Some(tls) = tls else { continue };
         let server = TlsServer::new(check, tls, Arc::new(|_| {}));
         let file = server.map(|_| tls.identity.cert_file.to_string());
-        let remedy = "correct cert_file, key_file, key_password_file or client_ca_file; run does \
-                      not start before";
+        let remedy = "correct cert_file, key_file, key_password_file or client_ca_file; truemirror \
+                      will not start until you do";
         row(check, file.map_err(|error| error.to_string()), remedy);
     }
 

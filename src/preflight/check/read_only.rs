@@ -33,8 +33,8 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
                 CHECK,
                 &mirror.name,
                 format!(
-                    "{} has no authorizer: truemirror cannot deny Write, it only \
-                     detects other writers",
+                    "{} has no authorizer: truemirror cannot deny Write, and can only detect other \
+                     writers",
                     destination.name()
                 ),
                 "set authorizer.class.name on its brokers, or mirror.read_only = \"detect\"",
@@ -48,8 +48,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
             CHECK,
             &mirror.name,
             format!(
-                "Alter on the cluster is missing at {}: truemirror cannot create \
-                 or remove ACLs",
+                "Alter on the cluster is missing on {}: truemirror cannot create or remove ACLs",
                 destination.name()
             ),
             Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
@@ -74,8 +73,8 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
             Ok(None) => {}
             Ok(Some(message)) => {
                 let found = format!(
-                    "truemirror's principal is not a super user on broker {broker} ({message}). \
-                     The ACL would also block truemirror, so truemirror does not create it"
+                    "truemirror's principal is not a superuser on broker {broker} ({message}). The \
+                     ACL would also block truemirror, so truemirror does not create it"
                 );
                 let remedy = format!(
                     "add it to super.users on all brokers and controllers of {}, or \
@@ -96,8 +95,8 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
     report.ok(
         CHECK,
         &mirror.name,
-        "truemirror's principal can be a super user. run tests this before it denies Write: it \
-         creates an ACL on an unused group (truemirror-probe-...) and removes it at once",
+        "truemirror's principal may be a superuser. Before it denies Write, truemirror tests this \
+         by briefly creating an ACL on an unused group (truemirror-probe-...)",
     );
     true
 }
@@ -116,15 +115,14 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
 
     if let Some(first) = without_acls.first() {
         let found = format!(
-            "topics without ACLs at {}: {}. With \
-             allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks \
-             out their readers",
+            "topics without ACLs on {}: {}. With allow.everyone.if.no.acl.found=true, the ACL that \
+             denies Write also locks out their consumers",
             destination.name(),
             some(&without_acls)
         );
         let remedy = format!(
-            "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} \
-             --add --allow-principal \"User:${{READER:?}}\" --operation Read --topic {}",
+            "if allow.everyone.if.no.acl.found=true, grant access to the consumers first: {} --add \
+             --allow-principal \"User:${{READER:?}}\" --operation Read --topic {}",
             destination.tools.command("kafka-acls.sh"),
             quoted(first)
         );

@@ -130,7 +130,7 @@ async fn check_listeners(mirror: &str, processes: &[Process], report: &mut Check
                 "listener",
                 mirror,
                 RowCause::UnreachableListener.observed(found),
-                "open this port between all hosts of truemirror",
+                "open this port between all truemirror hosts",
             );
         }
     }

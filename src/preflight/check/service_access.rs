@@ -56,8 +56,8 @@ pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
     let user = &service.account.name;
     let directory = service.directory.display();
     let remedy = format!(
-        "keep the file in {directory}, name it by its full path, and give it to the user with: \
-         chown {user} FILE"
+        "keep the file in {directory}, refer to it by its absolute path, and change its owner \
+         with: chown {user} FILE"
     );
     match service.account.run(|| refusals(config, file, &files)) {
         Ok(refusals) => {
@@ -156,7 +156,7 @@ fn refusals(config: &Config, file: &Path, files: &[PathBuf]) -> Vec<String> {
     let errors = Config::load(file, config.site.as_deref()).err();
     let faults = errors.into_iter().flat_map(|errors| errors.faults);
     faults
-        .map(|fault| format!("a file that is named in {fault}"))
+        .map(|fault| format!("a file referenced in {fault}"))
         .collect()
 }
 
@@ -174,6 +174,6 @@ fn hidden_from_unit(path: &Path) -> Option<String> {
         |directory: &&str| path.starts_with(directory) || target.starts_with(directory);
     let directory = HIDDEN_FROM_UNIT.into_iter().find(contains_file)?;
     Some(format!(
-        "the systemd unit does not see {directory}, so it cannot read {shown}"
+        "the systemd unit has no access to {directory}, so it cannot read {shown}"
     ))
 }

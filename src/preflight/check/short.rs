@@ -5,8 +5,8 @@ use super::report::{Row, Verdict, some};
 use super::table::{Findings, summary};
 use crate::clauses;
 
-const ABOUT_SHORTCUTS: &str = "Leave out \"| sh -e\" to read the grants first. Strimzi removes \
-                               such ACLs: use check --grants --strimzi there.";
+const ABOUT_SHORTCUTS: &str = "Omit \"| sh -e\" to review the commands first. With Strimzi, use \
+                               check --grants --strimzi instead.";
 
 impl Findings {
     #[doc(hidden)]
@@ -69,7 +69,7 @@ impl<'r> Entry<'r> {
             .collect();
         if !subjects.is_empty() {
             let count = subjects.len();
-            lines.push(format!("{count} more of this kind: {}", some(&subjects)));
+            lines.push(format!("{count} more like this: {}", some(&subjects)));
         }
         if !first.is_remedy_in_found {
             lines.push(first.what_to_do.clone());
@@ -90,7 +90,7 @@ impl<'r> Entry<'r> {
         let remedy = script
             .shortcut
             .as_deref()
-            .unwrap_or("paste the commands below");
+            .unwrap_or("run the commands below");
 
         Self {
             result: if has_failed {
@@ -98,10 +98,10 @@ impl<'r> Entry<'r> {
             } else {
                 Verdict::Warn
             },
-            title: "rights",
+            title: "permissions",
             places: vec![&script.cluster],
             lines: vec![
-                format!("{user} lacks {}", script.missing.summary()),
+                format!("{user} is missing {}", script.missing.summary()),
                 remedy.to_owned(),
             ],
         }
@@ -185,7 +185,7 @@ mod tests {
             Vec::from_iter(text.lines().map(str::trim)),
             [
                 "FAIL  topics (m): a: refused",
-                "2 more of this kind: b, c",
+                "2 more like this: b, c",
                 "repair",
                 "FAIL  topics (m): a: hidden",
                 "3 OK, 0 WARN, 2 FAIL (--verbose shows all checks)"

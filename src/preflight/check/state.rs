@@ -21,10 +21,10 @@ const PERMISSIONS: &str = "state topic permissions";
 const MARKERS: &str = "right to write markers";
 
 /// The effect of a missing right to write control records.
-const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and \
-                       gaps (a partition becomes FAILED at the first offset that needs a control \
-                       record), and a failover that must fence late appends waits for \
-                       group.session_timeout instead and logs fenced=false";
+const WITHOUT: &str = "truemirror cannot mirror transactional topics, compacted topics or gaps (a \
+                       partition becomes FAILED at the first offset that needs a control record), \
+                       and a failover that must fence late appends waits for group.session_timeout \
+                       instead and logs fenced=false";
 
 /// Checks the state topic, or its creation.
 pub(super) async fn topic(
@@ -47,7 +47,7 @@ pub(super) async fn topic(
         Err(error) => report.warn(
             TOPIC,
             DESTINATION,
-            format!("cannot check that {name} takes writes: {error}"),
+            format!("cannot check that {name} is writable: {error}"),
             destination.see_log(),
         ),
     }
@@ -58,7 +58,7 @@ pub(super) async fn topic(
         }
         Some(topic) => {
             let remedy = format!(
-                "look at the topic with {}",
+                "inspect the topic with {}",
                 destination.tools.describe_topic(&name)
             );
             return report.fail(
@@ -181,7 +181,10 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
 
     let problem = match destination.rights().await {
         Ok(rights) => marker_problem(rights, enough),
-        Err(error) => Some(format!("{}; without this right {WITHOUT}", error.found)),
+        Err(error) => Some(format!(
+            "{}; without this permission, {WITHOUT}",
+            error.found
+        )),
     };
     let Some(found) = problem else {
         let found = format!("{} on the cluster", operation_names(enough));
@@ -200,8 +203,8 @@ fn operation_names(operations: &[Operation]) -> String {
 fn marker_problem(allowed: i32, enough: &[Operation]) -> Option<String> {
     if allowed == i32::MIN || !missing(allowed, &[DESCRIBE]).is_empty() {
         return Some(format!(
-            "Describe on the cluster is missing, so check cannot see the right to write control \
-             records. Without that right {WITHOUT}"
+            "Describe on the cluster is missing, so check cannot verify the permission to write \
+             control records. Without that permission, {WITHOUT}"
         ));
     }
 

@@ -112,8 +112,8 @@ impl Findings {
     }
 
     pub(super) fn scripts_text(&self) -> String {
-        const HINT: &str = "# --for drill,failback,switch,replay adds the rights for drills, the \
-                            way back, a switch and a replay. --grants prints only the commands";
+        const HINT: &str = "# --for drill,failback,switch,replay adds the permissions for these \
+                            operations. --grants prints only the commands";
 
         let mut text = String::new();
         for script in &self.scripts {

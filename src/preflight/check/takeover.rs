@@ -23,7 +23,7 @@ pub(super) async fn check(
     match takeover.check().await {
         Ok(()) => {
             let found = format!(
-                "truemirror can join the brokers as broker {}",
+                "truemirror can join the cluster as broker {}",
                 table.broker_id
             );
             report.ok(CHECK, DESTINATION, found);

@@ -24,7 +24,9 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         if topic.has_tiered_copy() {
             tiered_copies.push(name);
         } else if is_tiered(&source.effective) {
-            let found = format!("{name} has remote.storage.enable=true; the copy is not tiered");
+            let found = format!(
+                "{name} has remote.storage.enable=true, but the mirrored topic is not tiered"
+            );
             let remedy = remedy(pair, storage.is_enabled().await);
             report.warn(
                 CHECK,
@@ -39,12 +41,13 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     }
 
     let found = format!(
-        "these copies are tiered, so a takeover cannot fill them, and cannot truncate uploaded \
-         records: {}",
+        "these mirrored topics are tiered, so a takeover can neither fill them nor truncate \
+         uploaded records: {}",
         some(&tiered_copies)
     );
     if pair.config.destination.takeover.is_some() {
-        let remedy = "plan the time for fillers, and use on_divergence = \"recreate\" for a repair";
+        let remedy =
+            "allow time for writing fillers, and use on_divergence = \"recreate\" for repairs";
         report.warn(CHECK, label, found, remedy);
     } else {
         report.ok(CHECK, label, found);
@@ -53,7 +56,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
 
 fn remedy(pair: &Pair<'_>, has_tiered_storage: Option<bool>) -> String {
     let destination = pair.destination.name();
-    let disks = format!("plan the disks of {destination} for the whole topic");
+    let disks = format!("size the disks of {destination} for the whole topic");
     if has_tiered_storage == Some(false) {
         return disks;
     }
@@ -61,7 +64,8 @@ fn remedy(pair: &Pair<'_>, has_tiered_storage: Option<bool>) -> String {
     let excluded = pair.mirror.topics.config_exclude.texts();
     let others = Vec::from_iter(excluded.filter(|pattern| !TIERING_PATTERNS.contains(pattern)));
     format!(
-        "{disks}, or use its tiered storage. A takeover cannot fill a tiered copy. In \
-         [mirror.topics], exclude no remote.* or local.retention.* key:\nconfig_exclude = {others:?}"
+        "{disks}, or use its tiered storage. A takeover cannot fill a tiered topic. In \
+         [mirror.topics], do not exclude remote.* or local.retention.*:\n\
+         config_exclude = {others:?}"
     )
 }

@@ -100,7 +100,7 @@ fn planned_topics<'t>(
 
     for (error, topics) in unknown {
         let remedy = if error.remedy.is_empty() {
-            "look at the broker's log".into()
+            "check the broker's log".into()
         } else {
             error.remedy.clone()
         };
@@ -111,8 +111,8 @@ fn planned_topics<'t>(
 
     if !compacted.is_empty() {
         let found = format!(
-            "until a switch or failover, the copies have cleanup.policy=compact,delete, \
-             and schema registries and Kafka Connect do not start on them: {}",
+            "until a switch or failover, these mirrored topics have cleanup.policy=compact,delete, \
+             so schema registries and Kafka Connect cannot start on them: {}",
             some(&compacted)
         );
         report.ok("cleanup.policy", label, found);
@@ -141,14 +141,14 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
     rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
     let commands = rights.commands(&tools.clone().without_prefix());
     if commands.is_empty() {
-        return "correct the pattern: the name of a topic has only letters, digits, dots, \
-                underscores and hyphens"
+        return "correct the pattern: topic names contain only letters, digits, dots, underscores \
+                and hyphens"
             .into();
     }
 
     let text = format!(
-        "nothing if the topic is created later; else correct the pattern (it must match the whole \
-         name), or let truemirror see the topic: {}",
+        "unless the topic will be created later, correct the pattern (it must match the whole \
+         name), or grant truemirror access to the topic: {}",
         commands.join("; ")
     );
     Remedy::with_grant(tools, text)
@@ -177,7 +177,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
                 "topics",
                 label,
                 format!(
-                    "include {text:?} matches no topic of {}",
+                    "include {text:?} matches no topic on {}",
                     pair.source.name()
                 ),
                 pattern_remedy(tools, text),
@@ -190,7 +190,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
         report.warn(
             "topics",
             label,
-            format!("exclude {text:?} can match no topic"),
+            format!("exclude {text:?} cannot match any topic"),
             pattern_remedy(tools, text),
         );
     }
@@ -201,7 +201,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
         .filter(|name| filter.closes_ring(name) && filter.patterns_select(name));
     for name in in_ring {
         let found = format!(
-            "{} is not copied, because its name looks like that of a copy in a ring",
+            "{} is not mirrored, because its name suggests a replication cycle",
             tools.topic(name)
         );
         report.warn(
@@ -225,12 +225,12 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
     for (name, topic) in &source.topics {
         let selection = selector.selection(name, source);
         if selection == TopicSelection::NeverMirrored && filter.matches(name) {
-            let found = format!("{name} is an internal topic, truemirror does not mirror it");
+            let found = format!("{name} is an internal topic, which truemirror does not mirror");
             report.warn(
                 "topics",
                 label,
                 RowCause::InternalTopic.at_topic(name, found),
-                "nothing; to remove this row, add the topic to mirror.topics.exclude",
+                "to silence this warning, add the topic to mirror.topics.exclude",
             );
         }
         if !selection.is_selected() {
@@ -238,7 +238,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
         }
 
         if !topic.error.is_none() {
-            let remedy = format!("look at the topic with {}", tools.describe_topic(name));
+            let remedy = format!("inspect the topic with {}", tools.describe_topic(name));
             let found = format!("{name}: {}", topic.error);
             let found = RowCause::TopicError(topic.error).at_topic(name, found);
             report.fail("topics", label, found, remedy);
@@ -256,12 +256,12 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
             "topics",
             label,
             format!(
-                "cannot read {state_topic} at {source}, so truemirror would also copy the \
-                 topics that {source} has from {destination}",
+                "cannot read {state_topic} on {source}, so truemirror would also mirror the topics \
+                 that {source} receives from {destination}",
                 source = pair.source.name(),
                 destination = pair.destination.name()
             ),
-            Remedy::with_grant(tools, format!("if a right is missing: {command}")),
+            Remedy::with_grant(tools, format!("if a permission is missing: {command}")),
         );
     }
     matched
@@ -289,7 +289,7 @@ fn check_replication(
             CHECK,
             label,
             format!(
-                "configured is {factor}, {} has {brokers} brokers",
+                "configured as {factor}, but {} has {brokers} brokers",
                 destination.name()
             ),
             "start more brokers, or lower mirror.topics.replication_factor",
@@ -315,7 +315,7 @@ fn check_replication(
 
     if !less_durable.is_empty() {
         let found = format!(
-            "these copies on {} would have fewer replicas than their originals: {}",
+            "these topics would have fewer replicas on {} than on the source: {}",
             destination.name(),
             some(&less_durable)
         );
@@ -327,7 +327,7 @@ fn check_replication(
         report.warn(CHECK, label, found, remedy);
     } else if factor < 0 {
         let found = format!(
-            "that of the original, and at least the default of {}, {brokers} brokers",
+            "the same as on the source, and at least the default of {}, {brokers} brokers",
             destination.name()
         );
         report.ok(CHECK, label, found);
@@ -435,7 +435,7 @@ async fn check_rights(
     for (operations, topics) in lacking {
         let command = cluster.tools.grant_each(&operations, "--topic", &topics);
         let found = format!(
-            "{} is missing for {} at {}",
+            "{} is missing for {} on {}",
             operations.join(", "),
             some(&topics),
             cluster.name()

@@ -24,8 +24,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     let mirror = &pair.mirror.name;
     let destination = pair.destination;
     let found = format!(
-        "the write fence of a switch hides at {} whether truemirror has \
-         Write on {}",
+        "because of the write fence on {}, truemirror cannot check its Write permission on {}",
         destination.name(),
         some(&fenced)
     );
@@ -34,10 +33,16 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         Ok(rights) if lacks(rights, ALTER) => report.fail(
             CHECK,
             mirror,
-            format!("{found}; Alter on the cluster is missing to take it over"),
+            format!(
+                "{found}; taking over the fence requires Alter on the cluster, which is missing"
+            ),
             Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
         ),
-        Ok(_) => report.ok(CHECK, mirror, format!("{found}; run takes it over")),
+        Ok(_) => report.ok(
+            CHECK,
+            mirror,
+            format!("{found}; truemirror run takes over the fence"),
+        ),
         Err(error) => report.refused(CHECK, mirror, destination, error),
     }
 }

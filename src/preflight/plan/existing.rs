@@ -303,21 +303,19 @@ fn removal_rows(
     let destination = pair.destination.name();
     let count = amount.only_at_destination;
     let fate = match (count, pair.mirror.policy.rescue) {
-        (0, _) => format!("no record of the topic exists only at {destination}"),
+        (0, _) => format!("no records exist only on {destination}"),
         (_, true) => format!(
-            "{count} records of the topic exist only at {destination}, and are saved in \
-             a rescue topic first"
+            "{count} records exist only on {destination}, and will be saved to a rescue topic first"
         ),
         (_, false) => format!(
-            "{count} records of the topic exist only at {destination}, and are lost \
-             (rescue = false)"
+            "{count} records exist only on {destination}, and will be lost (rescue = false)"
         ),
     };
 
     // After a failover, a pair is expected to have such records. Their number explains the repair
     // better than the content of the first one.
     let reason = if count > 0 && pair.config.other_site.is_some() {
-        format!("it differs from the topic at {source}")
+        format!("it has diverged from the topic on {source}")
     } else {
         reason.clone()
     };
@@ -329,7 +327,7 @@ fn removal_rows(
             .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(
-            "{reason}; {fate}; run removes none of {records} until this obstacle is gone: \
+            "{reason}; {fate}; none of its {records} will be removed until this is resolved: \
              {obstacles}"
         );
         return vec![row(Action::Refused, message)];
@@ -337,8 +335,8 @@ fn removal_rows(
 
     if cuts.is_empty() {
         let message = format!(
-            "{reason}; run deletes the topic with all its partitions and {records} (on_divergence \
-             = \"recreate\"); {fate}"
+            "{reason}; truemirror will delete the topic with all its partitions and {records} \
+             (on_divergence = \"recreate\"); {fate}"
         );
         restarts.deleted.insert(name.into());
         return vec![row(Action::Recreate, message)];
@@ -353,8 +351,8 @@ fn removal_rows(
             format!("{source} does not have them")
         };
         let message = format!(
-            "partition {partition}: run removes {} records from offset {} to {}, because {cause} \
-             (on_divergence = \"truncate\"); {fate}",
+            "partition {partition}: truemirror will remove {} records from offset {} to {}, \
+             because {cause} (on_divergence = \"truncate\"); {fate}",
             cut.records,
             cut.from,
             cut.end.saturating_sub(1)

@@ -63,10 +63,11 @@ impl MovedGroups {
                 let committed = offset_in(at_destination).unwrap_or(offset);
                 match at_source.and_then(offset_in) {
                     Some(copied) => format!(
-                        "offset {copied} of {name} (its commit at {}; now {committed})",
+                        "offset {copied} of {name} (its committed offset on {}; currently \
+                         {committed})",
                         pair.source.name()
                     ),
-                    None => format!("offset {offset} of {name} (now {committed})"),
+                    None => format!("offset {offset} of {name} (currently {committed})"),
                 }
             });
             let of_group = self.places.entry(Arc::clone(&group)).or_default();

@@ -28,15 +28,15 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
         (Ok(None), _) => note(
             Action::Leave,
             &format!(
-                "{} is older than Kafka 2.6 and does not show its quotas",
+                "{} is older than Kafka 2.6 and cannot list its quotas",
                 pair.source.name()
             ),
         ),
         (_, Ok(None)) => note(
             Action::Refused,
             &format!(
-                "{} is older than Kafka 2.6, truemirror cannot set quotas there: \
-                 set mirror.quotas.sync = false",
+                "{} is older than Kafka 2.6, so truemirror cannot set quotas there: set \
+                 mirror.quotas.sync = false",
                 pair.destination.name()
             ),
         ),

@@ -79,8 +79,8 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         }
         Ok(Some(message)) => {
             let message = format!(
-                "truemirror's principal is not a super user of {} ({message}): \
-                 truemirror does not deny Write",
+                "truemirror's principal is not a superuser on {} ({message}): truemirror does not \
+                 deny Write",
                 pair.destination.name()
             );
             rows.extend(note(Action::Refused, &message));
@@ -113,11 +113,11 @@ fn recorded_row(
     let (action, message) = match planned {
         AclAction::Keep | AclAction::Deny if exists => (
             Action::Leave,
-            "created by truemirror, which removes it at a switch or failover",
+            "created by truemirror, which removes it on switch or failover",
         ),
         AclAction::Keep | AclAction::Deny => (
             Action::Create,
-            "another program removed it; truemirror removes it at a switch or failover",
+            "another tool removed it; truemirror removes it on switch or failover",
         ),
         AclAction::Lift => (Action::Remove, "mirror.read_only is now \"detect\""),
         AclAction::Nothing => (
@@ -128,11 +128,11 @@ fn recorded_row(
 
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), action)
-        .remark(format!("{message}; to remove it yourself: {by_hand}"))
+        .remark(format!("{message}; to remove it manually, run: {by_hand}"))
 }
 
 fn write_fence_row(mirror: &str, topic: &Arc<str>) -> Row {
-    let message = "the write fence of a switch; truemirror takes it over, and removes it at the \
+    let message = "the write fence of a switch; truemirror takes it over, and removes it on the \
                    next switch or failover";
     Row::new(mirror, WHAT, rule(topic).to_string(), Action::Leave).remark(message)
 }
@@ -143,19 +143,19 @@ fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     let on_topic = acls.on(ResourceType::Topic, topic);
     if on_topic.contains(&&rule) {
         let message =
-            "another program created it; truemirror does not remove it at a switch or failover";
+            "another tool created it; truemirror does not remove it on switch or failover";
         return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(message);
     }
 
     let lockout_warning = if on_topic.iter().any(|other| topic_of(other).is_none()) {
         ""
     } else {
-        "the first ACL of the topic: with allow.everyone.if.no.acl.found=true it also locks out \
-         readers; "
+        "the first ACL on the topic: with allow.everyone.if.no.acl.found=true, it also locks out \
+         consumers; "
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(
-        "{lockout_warning}truemirror removes it at a switch or failover; to remove it yourself: \
+        "{lockout_warning}truemirror removes it on switch or failover; to remove it manually, run: \
          {by_hand}"
     ))
 }
@@ -189,7 +189,7 @@ mod tests {
         }
         let theirs = new_row("m", &topic, &Acls::new(&[rule(&topic)]), &tools());
         assert_eq!(theirs.action, Action::Leave);
-        assert!(theirs.remark.contains("another program created it"));
+        assert!(theirs.remark.contains("another tool created it"));
     }
 
     #[test]

@@ -236,7 +236,7 @@ mod tests {
             "widen",
             "orders",
             "has 5",
-            "refused or unknown: 1",
+            "blocked or unknown: 1",
         ] {
             assert!(text.contains(part), "{part} in {text}");
         }

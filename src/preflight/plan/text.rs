@@ -55,7 +55,7 @@ impl Plan {
         }) = pair
         {
             lines.push(format!(
-                "The plan of truemirror at {destination}, for the copy from {source}:"
+                "Planned changes on {destination}, for mirroring from {source}:"
             ));
         }
         let mut last_mirror = None;
@@ -73,10 +73,10 @@ impl Plan {
         let mut summary = match (self.changes(), self.refused()) {
             (0, 0) => "nothing to do".to_owned(),
             (changes, 0) => format!("changes: {changes}"),
-            (changes, refused) => format!("changes: {changes}, refused or unknown: {refused}"),
+            (changes, refused) => format!("changes: {changes}, blocked or unknown: {refused}"),
         };
         if entries.len() < self.rows.len() && self.changes() > 0 {
-            summary += " (--verbose shows each)";
+            summary += " (--verbose shows all)";
         }
         lines.push(summary);
         lines.join("\n")
@@ -100,7 +100,7 @@ fn entry(row: &Row, others: &[&Row]) -> String {
     }
 
     let (mut title, change) = if row.action == Action::Hold && !others.is_empty() {
-        let change = "hold values that an exact copy needs, until a switch or failover";
+        let change = "override for mirroring, until a switch or failover";
         (vec!["configs", &names], change.to_owned())
     } else {
         below.extend(clauses::lines(&row.remark).into_iter().map(str::to_owned));
@@ -122,7 +122,7 @@ fn change(row: &Row) -> String {
     let action = row.action;
     match (&row.from, &row.to) {
         (Some(from), Some(to)) => format!("{action} ({from} -> {to})"),
-        (Some(from), None) => format!("{action} (now {from})"),
+        (Some(from), None) => format!("{action} (currently {from})"),
         (None, Some(to)) => format!("{action} ({to})"),
         (None, None) => action.to_string(),
     }
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(
             Vec::from_iter(text.lines().map(str::trim)),
             [
-                "The plan of truemirror at us, for the copy from eu:",
+                "Planned changes on us, for mirroring from eu:",
                 "acl: create",
                 &acl(0),
                 &acl(1),
@@ -215,7 +215,7 @@ mod tests {
                 "group g: unknown",
                 "it is hidden (here; there)",
                 command,
-                "changes: 7, refused or unknown: 1 (--verbose shows each)",
+                "changes: 7, blocked or unknown: 1 (--verbose shows all)",
             ]
         );
     }

@@ -38,9 +38,9 @@ pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     if topics.is_empty() {
         let source = pair.source.name();
         let message = if pair.states.finished(&mirror.into()).is_empty() {
-            format!("no topic of {source} matches mirror.topics.include")
+            format!("no topic on {source} matches mirror.topics.include")
         } else {
-            format!("truemirror finish has ended the mirroring of all selected topics of {source}")
+            format!("truemirror finish has ended mirroring for all selected topics on {source}")
         };
         return vec![pair.row(TOPIC, "", Action::Leave).remark(message)];
     }
@@ -75,7 +75,7 @@ fn topic_rows(
                 DesiredState::Paused => "resume",
                 DesiredState::Mirroring | DesiredState::Stopped => "start",
             };
-            let message = format!("{desired}, until truemirror {command}");
+            let message = format!("{desired} until you run truemirror {command}");
             single_row(Action::Leave, &message)
         }
         TopicPlan::Create {
@@ -201,7 +201,7 @@ fn holds(
             let restored = restored.as_deref().unwrap_or("the broker's default");
             let row = Row::new(mirror, "held config", format!("{name} {key}"), Action::Hold);
             row.config_change(destination.get(&key), Some(&*value))
-                .remark(format!("set back to {restored} at a switch or failover"))
+                .remark(format!("restored to {restored} on switch or failover"))
         })
         .collect()
 }
@@ -274,9 +274,9 @@ mod tests {
             ]
         );
         for wanted in [
-            "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (set back \
-             to the broker's default at a switch or failover)",
-            "hold held config t retention.ms:  -> -1 (set back to 1000 at a switch or failover)",
+            "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (restored \
+             to the broker's default on switch or failover)",
+            "hold held config t retention.ms:  -> -1 (restored to 1000 on switch or failover)",
         ] {
             assert!(rows.contains(&wanted.to_owned()), "{wanted} in {rows:#?}");
         }
@@ -322,7 +322,7 @@ mod tests {
                 "widen partitions t: 2 -> 3 ()",
                 "remove config t flush.ms: 5 ->  ()",
                 "set config t segment.ms: 7 -> 60000 ()",
-                "hold held config t retention.ms: 604800000 -> -1 (set back to 1000 at a switch or \
+                "hold held config t retention.ms: 604800000 -> -1 (restored to 1000 on switch or \
                  failover)",
             ]
         );

@@ -19,13 +19,13 @@ pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (action, message) = match selection.on_unselected {
         OnUnselected::Stop => (
             Action::Stop,
-            "a running process that reloads this file stops the topic for good, as truemirror \
+            "a running process that reloads this file stops the topic permanently, as truemirror \
              stop does; to prevent that, set mirror.topics.on_unselected = \"keep\"",
         ),
         OnUnselected::Keep => (
             Action::Leave,
-            "the copy stays read-only and gets no records until the topic is selected again; \
-             truemirror stop makes it writable",
+            "it stays read-only and receives no records until it is selected again; truemirror \
+             stop makes it writable",
         ),
     };
 

@@ -38,10 +38,9 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
 async fn read_users(connected: &Connected) -> Result<Users, SurveyError> {
     let users = describe_scram_users(&connected.any().await?, connected.time_limit).await;
     users.map_err(|error| match error {
-        AdminError::Request(RequestError::UnsupportedVersion(_)) => SurveyError::new(
-            "it is older than Kafka 2.7 and does not show SCRAM users",
-            "",
-        ),
+        AdminError::Request(RequestError::UnsupportedVersion(_)) => {
+            SurveyError::new("it is older than Kafka 2.7 and cannot list SCRAM users", "")
+        }
         error => connected.refused(&error, "Describe"),
     })
 }

@@ -225,12 +225,15 @@ impl Setup {
             let time = rough_time(*time);
             let name = method.name();
             let mut text = format!(
-                "with these lines it takes about {time}:\n[mirror.fill]\nmethod = \"{name}\""
+                "with these settings, it takes about {time}:\n[mirror.fill]\nmethod = \"{name}\""
             );
             if *method == Method::Takeover && !self.has_takeover_table {
                 text.push_str(
-                    "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = \
-                     900\nbind = \"IP:PORT\"\n# needs the KRaft controllers of the standby: \
+                    "\n[destination.takeover]\n\
+                     controllers = [\"HOST:PORT\"]\n\
+                     broker_id = 900\n\
+                     bind = \"IP:PORT\"\n\
+                     # requires access to the standby's KRaft controllers: \
                      docs/reference/configuration.md#destinationtakeover",
                 );
             }
@@ -259,7 +262,7 @@ impl Setup {
         let has = |kind| topic.parts.iter().any(|part| part.stretch.kind == kind);
         if has(Kind::Gap) {
             facts.push(
-                "copies that were MIRRORING before have a gap there (mirror.policy.on_gap)"
+                "partitions that were MIRRORING before have a gap there (mirror.policy.on_gap)"
                     .to_owned(),
             );
         }
@@ -268,8 +271,8 @@ impl Setup {
             let percent = topic.behind_horizon;
             if percent > 0 {
                 facts.push(format!(
-                    "holes in the last {percent} % of the offsets get control records, because \
-                     {BEHIND_HORIZON}"
+                    "holes in the last {percent} % of the offsets are filled with control records, \
+                     because {BEHIND_HORIZON}"
                 ));
             }
         }
@@ -330,23 +333,26 @@ impl Setup {
         let offsets = HumanCount(missing.fold(0, u64::saturating_add));
 
         let place = match kind {
-            Kind::Prefix => format!("{offsets} offsets in front of the records of {partitions}"),
+            Kind::Prefix => format!("{offsets} offsets before the first records of {partitions}"),
             Kind::Gap => {
-                format!("{offsets} offsets between the copies of {partitions} and their originals")
+                format!(
+                    "{offsets} offsets between the mirrored records of {partitions} and the \
+                     source's log start"
+                )
             }
             Kind::Holes => format!("about {offsets} offsets between the records of {partitions}"),
         };
 
         Some(match (self.way(topic, longest, self.fill.method), kind) {
-            (Way::Leave, _) => format!("truemirror leaves out {place}, as their leader"),
+            (Way::Leave, _) => format!("truemirror skips {place} with a takeover"),
             (Way::Control, _) => format!("truemirror fills {place} with control records"),
             (Way::Bulk, Kind::Prefix) => format!("truemirror fills {place} with empty records"),
             (Way::Bulk, Kind::Gap) => format!(
-                "truemirror fills {place} with empty records if no group reads the copies, else \
-                 far more slowly"
+                "truemirror fills {place} with empty records, or much more slowly if a group \
+                 consumes the mirrored topic"
             ),
             (Way::Bulk, Kind::Holes) => {
-                format!("truemirror fills {place} in bulk, and the cleaner removes the fillers")
+                format!("truemirror fills {place} in bulk, and the log cleaner removes the fillers")
             }
         })
     }
@@ -357,8 +363,8 @@ impl Setup {
 
         let known = (time >= NOTABLE).then(|| {
             format!(
-                "in total, the offsets without records of {} take about {} and {}, with brokers \
-                 on {}. The time of the records comes on top",
+                "in total, filling the unused offsets of {} takes about {} and {}, with brokers on \
+                 {}. Mirroring the records takes additional time",
                 counted(topics.len(), "topic"),
                 rough_time(time),
                 disk(work, "all replicas"),
@@ -367,7 +373,7 @@ impl Setup {
         });
         let unknown = (!unsampled.is_empty()).then(|| {
             format!(
-                "the time for holes is unknown for {}, because no sample could be read",
+                "the time to fill holes is unknown for {}, because no sample could be read",
                 abridged(unsampled, 5)
             )
         });
@@ -385,9 +391,9 @@ fn disk(work: FillCost, replicas: &str) -> String {
     let kept = DecimalBytes(work.kept_bytes);
     match (work.disk_bytes, work.kept_bytes) {
         (0, _) => "no disk space".to_owned(),
-        (_, 0) => format!("for a while up to {peak} on {replicas}"),
+        (_, 0) => format!("temporarily up to {peak} on {replicas}"),
         (at_peak, afterwards) if at_peak == afterwards => format!("{peak} on {replicas}"),
-        _ => format!("up to {peak} on {replicas}, of which {kept} stay"),
+        _ => format!("up to {peak} on {replicas}, of which {kept} remain"),
     }
 }
 
@@ -449,16 +455,16 @@ mod tests {
                 Method::Append,
                 &prefixes,
                 [
-                    "12,000,000,000 offsets in front of the records of 6 partitions with empty \
+                    "12,000,000,000 offsets before the first records of 6 partitions with empty \
                      records",
-                    "about 20m and for a while up to 10.08 GB on 1 replica",
+                    "about 20m and temporarily up to 10.08 GB on 1 replica",
                     "method = \"takeover\" would take about 3s",
                 ],
             ),
             (
                 Method::Takeover,
                 &prefixes,
-                ["leaves out", "about 3s", "no disk space"],
+                ["skips", "about 3s", "no disk space"],
             ),
             (
                 Method::Append,
@@ -477,7 +483,11 @@ mod tests {
             (
                 Method::Append,
                 &gap,
-                ["if no group reads", "about 1m 40s", "mirror.policy.on_gap"],
+                [
+                    "if a group consumes",
+                    "about 1m 40s",
+                    "mirror.policy.on_gap",
+                ],
             ),
         ] {
             let cost = setup(method).topic(topic);

@@ -81,7 +81,7 @@ impl Remedy {
     pub(crate) fn in_finding() -> Self {
         Self {
             is_in_finding: true,
-            ..Self::from("follow the text under found")
+            ..Self::from("follow the advice in the message")
         }
     }
 

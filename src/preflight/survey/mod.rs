@@ -74,7 +74,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             Err(error) => {
                 cluster.close().await;
                 let found = chain(&error).to_string();
-                return Err(SurveyError::new(found, "look at the broker's log"));
+                return Err(SurveyError::new(found, "check the broker's log"));
             }
         };
 
@@ -102,13 +102,13 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
 impl Connected {
     /// The remedy for an error that only a broker can explain.
     pub(crate) fn see_log(&self) -> String {
-        format!("look at the broker's log at {}", self.name())
+        format!("check the broker's log on {}", self.name())
     }
 
     /// The remedy if a policy of the cluster refuses to create a topic.
     fn policy_remedy(&self) -> Remedy {
         let name = self.name();
-        format!("change create.topic.policy.class.name at {name}, or create the topic by hand")
+        format!("change create.topic.policy.class.name on {name}, or create the topic manually")
             .into()
     }
 

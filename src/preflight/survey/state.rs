@@ -29,7 +29,7 @@ pub async fn read(
     let command = tools.grant(&["Read", "Describe"], &["--topic", name]);
     Err(SurveyError::new(
         "cannot read the topic, so paused and stopped topics look like new topics",
-        Remedy::with_grant(tools, format!("if a right is missing: {command}")),
+        Remedy::with_grant(tools, format!("if a permission is missing: {command}")),
     ))
 }
 
@@ -60,8 +60,8 @@ pub(crate) async fn errors(
                 state.partitions
             ),
             format!(
-                "set state.partitions = {partitions} (the number never changes after the first \
-                 start), or choose another name with state.topic"
+                "set state.partitions = {partitions} (the number cannot change after the first \
+                 start), or choose a different name with state.topic"
             ),
         ));
     }
@@ -75,11 +75,11 @@ pub(crate) async fn errors(
     let configs = configs.await.unwrap_or_default();
     for (key, needed, actual) in unfit_configs(|key| configs.get(key)?.value.clone()) {
         errors.push(SurveyError::new(
-            format!("{name} has {key}={actual}, the state topic needs {key}={needed}"),
+            format!("{name} has {key}={actual}, but the state topic needs {key}={needed}"),
             format!(
-                "if no other program uses the topic: {} --alter --entity-type topics \
-                 --entity-name {name} --add-config {key}={needed}; else choose another name with \
-                 state.topic",
+                "if no other application uses the topic, run: {} --alter --entity-type topics \
+                 --entity-name {name} --add-config {key}={needed}; otherwise choose a different \
+                 name with state.topic",
                 destination.tools.command("kafka-configs.sh")
             ),
         ));
@@ -119,7 +119,7 @@ pub(crate) async fn creation(
     let (found, remedy) = match error.code() {
         // Brokers leave out topics without Describe.
         Some(ErrorCode::TOPIC_ALREADY_EXISTS) => (
-            format!("{name} exists, but truemirror lacks Describe on it"),
+            format!("{name} exists, but truemirror does not have Describe on it"),
             grant(needed.get(1..).unwrap_or_default()),
         ),
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {

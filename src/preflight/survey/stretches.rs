@@ -323,11 +323,11 @@ fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<Surv
     let message = chain(*error);
     Some(SurveyError::new(
         format!(
-            "cannot read the ends of the logs of {} partitions, such as {name}: {message}",
+            "cannot read the end offsets of {} partitions, such as {name}: {message}",
             silent.len()
         ),
         format!(
-            "look at the topic with {}",
+            "inspect the topic with {}",
             tools.describe_topic(&name.topic)
         ),
     ))

@@ -376,10 +376,10 @@ fn described<'d, C>(
     let error = match by_topic.get(name) {
         Some(Ok(configs)) => return Ok(configs),
         Some(Err(error)) => error.clone(),
-        None => SurveyError::new("the answer does not contain the topic", ""),
+        None => SurveyError::new("the response does not contain the topic", ""),
     };
 
-    let found = format!("configs at {}: {}", cluster.name(), error.found);
+    let found = format!("configs on {}: {}", cluster.name(), error.found);
     Err(TopicPlan::Unknown(SurveyError { found, ..error }))
 }
 
@@ -503,7 +503,7 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
             ];
             Remedy::grant(&destination.tools, &operations, &["--topic", topic])
         }
-        Some(ErrorCode::INVALID_CONFIG) => "name the key in mirror.topics.config_exclude".into(),
+        Some(ErrorCode::INVALID_CONFIG) => "add the config to mirror.topics.config_exclude".into(),
         Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
             "start more brokers, or set mirror.topics.replication_factor".into()
         }

@@ -16,7 +16,7 @@ use crate::words::{for_command, in_words};
 /// The released versions that do not know a finish, and would take its stop for a failover.
 const OLDER_VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
-const REPEAT: &str = "wait a minute, follow truemirror status, and repeat the command";
+const REPEAT: &str = "wait a minute, resolve what truemirror status reports, and try again";
 
 /// A blocker about these topics, unless there are none.
 fn blocker(code: Code, topics: &[Arc<str>], fact: &str, remedy: &str) -> Option<Finding> {
@@ -37,7 +37,7 @@ impl MirrorView<'_> {
         blocker(
             Code::TopicAbsent,
             &Vec::from_iter(unknown.cloned()),
-            "the mirror has no such topic with one active cluster",
+            "the topic is not in this mirror, or does not have exactly one active cluster",
             "list the topics: truemirror describe --groups",
         )
     }
@@ -46,7 +46,7 @@ impl MirrorView<'_> {
     pub(super) fn unchecked_source(&self) -> Option<Finding> {
         let source = self.source.name();
         let text = format!(
-            "{source} is unreachable, so it is unknown whether it has received late records"
+            "{source} is unreachable, so truemirror cannot tell whether it has received late writes"
         );
         let remedy = format!("if {source} still exists, make it reachable before you finish");
         (self.source.listing.is_unknown() && self.pairing.is_none() && !self.leads())
@@ -80,7 +80,7 @@ impl MirrorView<'_> {
         }
 
         let Some(members) = site.members.value() else {
-            let text = format!("the version of truemirror at {} is unknown", site.name());
+            let text = format!("the truemirror version at {} is unknown", site.name());
             return Some(Finding::new(
                 Severity::Obstacle,
                 Code::NotChecked,
@@ -135,7 +135,7 @@ impl MirrorView<'_> {
             blocker(
                 Code::NotWritable,
                 &unready,
-                &format!("{name} is active, but has no writable topic"),
+                &format!("{name} is active, but the topic is not writable there"),
                 REPEAT,
             ),
             blocker(
@@ -157,7 +157,7 @@ impl MirrorView<'_> {
             Code::RescueTopic,
             &waiting,
             &format!(
-                "rescued records on {} wait for their replay",
+                "rescued records on {} have not been replayed yet",
                 self.cluster(side).name()
             ),
             "replay or dismiss them with the commands from: truemirror status",
@@ -175,7 +175,10 @@ impl MirrorView<'_> {
         blocker(
             Code::MirroredElsewhere,
             &Vec::from_iter(copied.cloned()),
-            &format!("a reverse mirror still copies to {}", self.source.name()),
+            &format!(
+                "a reverse mirror is still mirroring to {}",
+                self.source.name()
+            ),
             "finish that mirror first, with its own configuration file",
         )
     }
@@ -198,7 +201,10 @@ impl MirrorView<'_> {
                     || watched.any(|(partition, end)| partition.end < *end)
             })
         });
-        let fact = format!("{} has new offsets since the move", self.source.name());
+        let fact = format!(
+            "{} has received writes since the topic moved",
+            self.source.name()
+        );
         blocker(Code::WritesAfterStop, &moved, &fact, REPEAT)
     }
 }

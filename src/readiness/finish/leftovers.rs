@@ -89,11 +89,13 @@ impl MirrorView<'_> {
         let name = inventory.name();
         if let Seen::Unknown(cause) = &inventory.listing {
             return script.comment(&format!(
-                "{name} is unreachable, so this list leaves it out: {cause}"
+                "{name} is unreachable, so it is not covered by this list: {cause}"
             ));
         }
         if let Seen::Unknown(cause) = &inventory.access {
-            return script.comment(&format!("This list leaves out the ACLs on {name}: {cause}"));
+            return script.comment(&format!(
+                "This list does not cover the ACLs on {name}: {cause}"
+            ));
         }
 
         let is_retired = |topic: &Arc<str>| finished.topics.get(topic) == Some(&side.other());
@@ -109,13 +111,15 @@ impl MirrorView<'_> {
         let open = Vec::from_iter(open.cloned());
         if !open.is_empty() {
             script.comment(&format!(
-                "{name} has no write fence for {}, so keep producers away from it.",
+                "{name} has no write fence for {}, so make sure that no producer writes there.",
                 in_words(&open)
             ));
         }
         if !fences.is_empty() {
             script.comment(&format!(
-                "{name} keeps its write fence. Remove it only to use these topic names there again:\n{}",
+                "{name} keeps its write fence. Remove it only if you want to reuse these topic \
+                 names there:\n\
+                 {}",
                 tools.remove_acls(fences).join("\n")
             ));
         }
@@ -147,7 +151,7 @@ impl MirrorView<'_> {
         );
         if !rescue.waiting.is_empty() {
             script.comment(&format!(
-                "These rescue topics on {name} are not known to be replayed, so they stay: {}",
+                "Keep these rescue topics on {name}, because they may not have been replayed: {}",
                 rescue.waiting.join(", ")
             ));
         }
@@ -175,7 +179,8 @@ impl MirrorView<'_> {
             for (topic, in_force) in active.config_numbers(&topics, RETENTION_BYTES).await {
                 if let Some(limit) = limits.get(&topic).filter(|limit| limit.raised == in_force) {
                     script.comment(&format!(
-                        "When retention has removed the copied records of {topic}, lower its raised limit:\n\
+                        "Once retention has removed the mirrored records of {topic}, restore its \
+                         original size limit:\n\
                          {} --add-config {RETENTION_BYTES}={}",
                         active.cluster.tools().topic_configs("--alter", &topic),
                         limit.original
@@ -190,14 +195,14 @@ impl MirrorView<'_> {
         let needed_by = BySide::from_fn(|side| self.mirrors_that_need(side));
         if let Some(others) = &needed_by.destination {
             return script.comment(&format!(
-                "truemirror is still needed for {others}. Finish that before you remove it."
+                "truemirror is still needed for {others}, so do not remove it yet."
             ));
         }
 
         let mut clusters = vec![self.destination];
         match &needed_by.source {
             Some(others) => script.comment(&format!(
-                "{} keeps truemirror for {others}.",
+                "{} still needs truemirror for {others}.",
                 self.source.name()
             )),
             None if self.source.listing.is_known() => clusters.insert(0, self.source),
@@ -208,7 +213,8 @@ impl MirrorView<'_> {
         let mut sites = clusters.clone();
         sites.retain(|cluster| !cluster.lacks_topic(&self.inspector.state_topic));
         script.comment(&format!(
-            "Before the next commands, stop truemirror on all hosts at {}, disable its service,\n\
+            "Before you run the following commands, stop truemirror on all hosts at {}, disable \
+             its service,\n\
              and remove its configuration and credential files.",
             Vec::from_iter(sites.iter().map(|site| site.name())).join(" and ")
         ));
@@ -218,11 +224,12 @@ impl MirrorView<'_> {
             commands.extend(self.topic_and_group_removals(cluster).await);
         }
         script.step(
-            "Delete its own topics and groups. A group is empty after the session timeout.",
+            "Delete truemirror's own topics and groups. A group can be deleted once its session \
+             timeout has passed.",
             commands,
         );
         script.step(
-            "Delete its state.",
+            "Delete truemirror's state topic.",
             sites
                 .iter()
                 .filter_map(|site| delete_topics(site, &state_topic))
@@ -279,7 +286,7 @@ impl MirrorView<'_> {
         match inventory.groups(&is_of_drill).await {
             Ok(of_drills) => groups.extend(of_drills.offsets.into_iter().map(|(group, _)| group)),
             Err(_) => commands.push(format!(
-                "# {} did not list the groups of drills.",
+                "# {} did not list its groups, so groups from drills may remain.",
                 inventory.name()
             )),
         }
@@ -321,11 +328,13 @@ impl MirrorView<'_> {
 
         if rules.is_empty() && acls_of(inventory).next().is_some() {
             script.comment(&format!(
-                "No ACL on {name} is known to be truemirror's. Revoke its access there yourself."
+                "truemirror could not identify its own ACLs on {name}. Revoke its access there \
+                 manually."
             ));
         }
         let text = format!(
-            "Remove its ACLs on {name}, unless an application shares the principal. Then delete its user."
+            "Remove truemirror's ACLs on {name}, unless an application shares the principal. Then \
+             delete its user."
         );
         script.step(&text, inventory.cluster.tools().remove_acls(rules));
     }

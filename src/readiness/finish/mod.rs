@@ -227,10 +227,10 @@ impl MirrorView<'_> {
     pub(crate) fn running_finish(&self) -> Option<Finding> {
         let sites = self.is_local.then(|| self.finishing_sites())?;
         let text = format!(
-            "truemirror at {} has not completed a finish",
+            "truemirror at {} is still completing the finish command",
             sites.first()?
         );
-        let remedy = "keep truemirror running there, and delete no state topic yet";
+        let remedy = "keep truemirror running there, and do not delete the state topics yet";
         Some(Finding::new(Severity::Task, Code::FinishRuns, text, remedy))
     }
 }

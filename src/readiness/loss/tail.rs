@@ -77,7 +77,7 @@ impl TailRead {
                     debug!(
                         partition = %self.log.partition,
                         error = %chain(&error),
-                        "records behind the copy not counted"
+                        "could not count the records that are not mirrored yet"
                     );
                     return None;
                 }

@@ -25,10 +25,10 @@ use super::place::{Place, Route, Site};
 /// Why the facts of a cluster are unknown. Each text has its remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ClustersError {
-    #[error("{cluster} does not answer, and a replay needs both clusters: {cause}")]
+    #[error("{cluster} is unreachable, and a replay needs both clusters: {cause}")]
     Silent { cluster: Arc<str>, cause: String },
     #[error(
-        "cannot read {topic} at {cluster}, so the active cluster is unknown. Run: truemirror check"
+        "cannot read {topic} on {cluster}, so the active cluster is unknown. Run: truemirror check"
     )]
     StatesUnread { cluster: Arc<str>, topic: String },
     #[error("{0}")]
@@ -38,15 +38,17 @@ pub enum ClustersError {
 /// Why a topic cannot get its rescued records now.
 #[derive(Debug, thiserror::Error)]
 pub enum Unwritable {
-    #[error("both clusters have taken the topic over. To end the conflict, run: truemirror status")]
+    #[error(
+        "the topic is active on both clusters. To resolve the conflict, run: truemirror status"
+    )]
     Conflict,
-    #[error("no command says which cluster is active for the topic. Run: truemirror status")]
+    #[error("neither cluster has been made active for the topic. Run: truemirror status")]
     NoActiveCluster,
     #[error("{cluster} is active, but has no such topic; create it")]
     Missing { cluster: Arc<str> },
     #[error(
-        "the topic is not writable at {cluster}: it is a copy of mirror {mirror}; wait until \
-         truemirror describe shows it STOPPED there"
+        "the topic is not writable on {cluster}: mirror {mirror} is mirroring it; wait until \
+         truemirror describe shows it as STOPPED there"
     )]
     Copy { cluster: Arc<str>, mirror: Arc<str> },
     #[error("the repair of the topic is still saving records; wait until it is MIRRORING")]

@@ -12,7 +12,7 @@ use truemirror_kafka::records::reader::ReadError;
 use truemirror_kafka::records::transactional::ProducerError;
 use truemirror_wire::error_code::ErrorCode;
 
-const GRANTS: &str = "truemirror check --grants --for replay prints the rights of a replay";
+const GRANTS: &str = "truemirror check --grants --for replay prints the required ACLs";
 
 /// The next call goes on behind the records that were committed before the error.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum ReplayError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Time(#[from] Box<LookUpError>),
-    #[error("cannot read the end of {partition}")]
+    #[error("cannot read the end offset of {partition}")]
     Ends {
         partition: TopicPartition,
         source: Box<EndsError>,
@@ -34,32 +34,32 @@ pub enum ReplayError {
         topic: Arc<str>,
         code: ErrorCode,
     },
-    #[error("cannot read the configs and rights of the topic: {0}")]
+    #[error("cannot read the topic's configs and permissions: {0}")]
     Undescribed(String),
     #[error(
-        "truemirror lacks {operations} on the topic; {GRANTS}. If it has them, look for an ACL \
-         that denies them"
+        "truemirror is missing {operations} on the topic; {GRANTS}. If they are already granted, \
+         look for a deny ACL"
     )]
     Denied { operations: String },
     #[error("the topic has {found} partitions, and the records need {needed}; add partitions")]
     FewerPartitions { found: i32, needed: i32 },
     #[error(
-        "the records keep their timestamps, and under retention.ms={retention_ms} some would \
-         expire on {cluster} before consumers read them, so nothing was sent. Raise the retention, \
-         repeat the replay, and lower it when all groups have read the records: {command}"
+        "the records keep their timestamps, and with retention.ms={retention_ms} some would expire \
+         on {cluster} before consumers read them, so nothing was sent. Raise the retention, run \
+         the replay again, and restore it once all groups have consumed the records: {command}"
     )]
     WouldExpire {
         cluster: Arc<str>,
         retention_ms: u128,
         command: String,
     },
-    #[error("{standby} has not copied the records yet")]
+    #[error("the records have not been mirrored to {standby} yet")]
     NotCopied { standby: Arc<str> },
-    #[error("cannot create the topic for the progress ({GRANTS})")]
+    #[error("cannot create the replay journal topic ({GRANTS})")]
     NoJournal(#[source] Box<AdminError>),
     #[error(
-        "offset {offset} of {partition} has no entry of a replay, so the progress is unknown; only \
-         truemirror may write to this topic"
+        "offset {offset} of {partition} is not a replay journal entry, so the progress is unknown; \
+         only truemirror may write to this topic"
     )]
     BadEntry {
         partition: TopicPartition,
@@ -74,29 +74,28 @@ pub enum ReplayError {
         offset: i64,
     },
     #[error(
-        "the topic is compacted, and an old value could replace a newer one: {}. \
+        "the topic is compacted, and an old value could overwrite a newer one: {}. \
          --risk-old-values sends the records anyway",
         Vec::from_iter(.0.iter().map(Doubt::to_string)).join("; ")
     )]
     Doubts(Vec<Doubt>),
     #[error(
-        "only {standby} has some records that an earlier replay has sent, and they must come \
-         first; let the mirror repair the topic there (see truemirror status), and repeat the \
-         command"
+        "some records from an earlier replay exist only on {standby}, and they must be sent first; \
+         let the mirror repair the topic there (see truemirror status), and try again"
     )]
     LostAtStandby { standby: Arc<str> },
     #[error(
-        "a failover has lost records that an earlier replay has sent, and they must come first; \
-         {cluster} has them in a rescue topic: run the command with --topics {rescue_topic}, and \
-         then repeat this one"
+        "a failover lost records from an earlier replay, and they must be sent first; {cluster} \
+         has them in a rescue topic: run the command with --topics {rescue_topic}, and then run \
+         this one again"
     )]
     LostInRescueTopic {
         rescue_topic: Arc<str>,
         cluster: Arc<str>,
     },
     #[error(
-        "{target} refuses the record at offset {position} of the rescue topic ({record}): \
-         {refusal}; {}, and repeat the command",
+        "{target} rejected the record at offset {position} of the rescue topic ({record}): \
+         {refusal}; {}, and try again",
         record_remedy(*code)
     )]
     RecordRefused {
@@ -130,23 +129,23 @@ const fn record_remedy(code: ErrorCode) -> &'static str {
         ErrorCode::RECORD_LIST_TOO_LARGE => "raise segment.bytes of the topic",
         ErrorCode::INVALID_TIMESTAMP => "raise the topic's limits for message.timestamp",
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => "allow truemirror to write to the topic",
-        _ => "change the config of the topic that forbids the record",
+        _ => "change the topic config that rejects the record",
     }
 }
 
 fn transaction_remedy(error: &ProducerError) -> String {
     match error {
         ProducerError::Fenced => {
-            "; repeat the command, unless another replay runs. If it fails again, \
-            raise transaction.max.timeout.ms or the quotas of truemirror"
+            "; try again, unless another replay is running. If it fails again, raise \
+             transaction.max.timeout.ms or truemirror's quotas"
                 .to_owned()
         }
-        ProducerError::TimeoutTooLow => "; raise it, and repeat the command".to_owned(),
+        ProducerError::TimeoutTooLow => "; raise it, and try again".to_owned(),
         ProducerError::Refused { code, .. } | ProducerError::BatchRefused { code, .. } => {
             rights_hint(*code)
         }
         ProducerError::Unavailable { .. } => {
-            "; a replay needs leaders with enough replicas, also for __transaction_state".to_owned()
+            "; a replay needs enough in-sync replicas, including for __transaction_state".to_owned()
         }
         ProducerError::Encode(_) => String::new(),
     }

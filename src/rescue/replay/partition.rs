@@ -208,6 +208,8 @@ impl PartitionReplay<'_, '_> {
             }),
             Fate::Send => {
                 self.outcome.not_compared += u64::from(original.offset < self.active.start);
+                self.outcome.note_payload(original.key.as_deref());
+                self.outcome.note_payload(original.value.as_deref());
                 match &mut self.sender {
                     Some(sender) => sender.push(position, original).await?,
                     None => self.outcome.sent += 1,

@@ -31,6 +31,9 @@ pub struct Outcome {
     /// The topic has `message.timestamp.type=LogAppendTime`.
     #[serde(skip)]
     pub gets_new_timestamps: bool,
+    /// A key or value to send looks like the wire format of a schema registry.
+    #[serde(skip)]
+    pub may_have_schema_ids: bool,
     /// No transaction marker was found in the topic.
     #[serde(skip)]
     pub gets_first_markers: bool,
@@ -43,6 +46,11 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The wire format starts with a zero byte and a schema id of four bytes.
+    pub(super) fn note_payload(&mut self, payload: Option<&[u8]>) {
+        self.may_have_schema_ids |= matches!(payload, Some([0, _, _, _, _, ..]));
+    }
+
     pub(super) fn note_superseded(&mut self, position: RescuePosition) {
         const MOST_POSITIONS: usize = 20;
 
@@ -102,5 +110,23 @@ impl Progress {
 
     pub(super) fn count_handled(&self) {
         self.handled.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_wire_format_of_a_registry_suggests_schema_ids() {
+        let mut outcome = Outcome::default();
+        for payload in [None, Some(&b"{\"id\": 7}"[..]), Some(&[0, 0, 0, 7])] {
+            outcome.note_payload(payload);
+        }
+        assert!(!outcome.may_have_schema_ids);
+
+        outcome.note_payload(Some(&[0, 0, 0, 0, 7, 2]));
+        outcome.note_payload(None);
+        assert!(outcome.may_have_schema_ids);
     }
 }

@@ -14,29 +14,29 @@ use truemirror_terminal::selection::topic_list;
 pub struct InitArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, its
+    /// Import clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, its
     /// connectors as JSON or properties, or Strimzi's KafkaMirrorMaker2; repeatable for connectors.
-    /// Other arguments win over the files
+    /// Other arguments override the files
     #[arg(long, value_name = "FILE")]
     pub from: Vec<PathBuf>,
-    /// With --from: the alias of the cluster to copy to, if the file copies to several
+    /// With --from: the alias of the target cluster, if the file has several
     #[arg(long, value_name = "ALIAS", requires = "from")]
     pub target: Option<String>,
     /// Brokers of the active cluster, which clients use now, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     pub source: Vec<Servers>,
-    /// Brokers of the standby, which gets the copies, separated by commas
+    /// Brokers of the standby, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     pub destination: Vec<Servers>,
-    /// A key of [mirror.source.security], such as username=truemirror or
+    /// A setting of [mirror.source.security], such as username=truemirror or
     /// properties_file=client.properties; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub source_security: Vec<(String, String)>,
-    /// A key of [destination.security]; repeatable
+    /// A setting of [destination.security]; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub destination_security: Vec<(String, String)>,
     /// Topics to mirror: names, or regular expressions for whole names, separated by commas;
-    /// repeatable. Without it: all that the active cluster has now
+    /// repeatable. Default: all topics that the active cluster has now
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Name of the mirror, for commands and metrics
@@ -48,14 +48,14 @@ pub struct InitArgs {
     /// Write one file for both directions, and name the active cluster and its standby
     #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
     pub pair: Option<BySide<String>>,
-    /// Prepare a migration instead of a standby: name the clusters old and new, and copy the ACLs
+    /// Prepare a migration instead of a standby: name the clusters old and new, and sync the ACLs
     #[arg(long, conflicts_with = "keep_prefix")]
     pub migration: bool,
 
-    /// Copy the ACLs, so that applications can work at the standby after a switch
+    /// Sync the ACLs, so that applications have access on the standby after a switch
     #[arg(long)]
     pub copy_acls: bool,
-    /// With --from: give the copies the names that MirrorMaker 2 gives them, such as eu.orders
+    /// With --from: keep MirrorMaker 2's prefixed topic names, such as east.orders
     #[arg(long, requires = "from", conflicts_with = "pair")]
     pub keep_prefix: bool,
     #[command(flatten)]
@@ -65,19 +65,19 @@ pub struct InitArgs {
 /// The arguments for `[destination.takeover]` at each site.
 #[derive(Clone, Debug, Default, Args)]
 pub struct TakeoverArgs {
-    /// Controllers of the standby, separated by commas. With them a repair cuts the log in place of
-    /// copying the topic again, and old or transactional topics copy faster
+    /// Controllers of the standby, separated by commas. With them, a repair truncates the log
+    /// instead of mirroring the topic again, and old or transactional topics sync faster
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     destination_controllers: Option<Servers>,
-    /// A key of [destination.takeover] at the standby; repeatable. bind=IP:PORT, where its brokers
-    /// reach truemirror, is required. init names the other keys that the cluster needs
+    /// A setting of [destination.takeover] for the standby; repeatable. bind=IP:PORT, where its
+    /// brokers reach truemirror, is required. init tells you which other settings the cluster needs
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     #[arg(requires = "destination_controllers")]
     destination_takeover: Vec<(String, String)>,
-    /// With --pair: controllers of the active cluster, for the time when it is the standby
+    /// With --pair: controllers of the active cluster, for when it becomes the standby
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse, requires = "pair")]
     source_controllers: Option<Servers>,
-    /// With --pair: a key of [destination.takeover] at the active cluster; repeatable
+    /// With --pair: a setting of [destination.takeover] for the active cluster; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     #[arg(requires = "source_controllers")]
     source_takeover: Vec<(String, String)>,
@@ -156,8 +156,7 @@ fn cluster_names(text: &str) -> Result<BySide<String>, String> {
             destination: to.to_owned(),
         }),
         _ => Err(
-            "allowed: two different names of the characters a-z A-Z 0-9 . _ -, such as eu,us"
-                .to_owned(),
+            "allowed: two different names made of a-z A-Z 0-9 . _ -, such as east,west".to_owned(),
         ),
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn detect(
 ) -> Result<Detected, InitError> {
     let name = &given.name;
     let flag = flag(name.side);
-    let question = format!("Brokers of {name} (host:port, more with commas)");
+    let question = format!("Brokers of {name} (host:port, comma-separated)");
     let (mut servers, keys) = if given.servers.addresses.is_empty() {
         let prompt = prompt.ok_or(InitError::Missing { flag })?;
         prompt.read(&question, None, |answer| typed_servers(answer, &given.keys))?

@@ -42,7 +42,7 @@ pub(super) async fn report(
 
     let source = &draft.source.name;
     print(&format!(
-        "existing copies from {source} at {}:\n",
+        "existing copies from {source} on {}:\n",
         destination.name
     ))?;
     let mut lines = Vec::new();
@@ -66,19 +66,19 @@ pub(super) async fn report(
                 );
             }
             Ok(Err(_)) | Err(_) => lines.push(
-                "the comparison takes longer: truemirror plan shows which topics continue"
+                "the comparison timed out: truemirror plan shows which topics can be reused"
                     .to_owned(),
             ),
         }
         lines.push(
-            "stop MirrorMaker 2 before truemirror run: a second writer makes a partition FAILED"
+            "stop MirrorMaker 2 before truemirror run: a second writer causes partitions to fail"
                 .to_owned(),
         );
     }
     if !renamed.is_empty() {
         lines.push(format!(
-            "cannot be continued, because their names differ from those at {source}: {}. \
-             truemirror makes new copies and leaves these alone",
+            "cannot be reused, because their names differ from those on {source}: {}. truemirror \
+             creates new topics and leaves these untouched",
             shortened(&renamed)
         ));
     }
@@ -87,8 +87,8 @@ pub(super) async fn report(
     }
     if draft.source.may_have_authorizer || destination.may_have_authorizer {
         lines.push(
-            "an authorizer can hide topics: after the grants, truemirror plan shows all copies \
-             that continue"
+            "ACLs may hide topics: once you have granted the permissions, truemirror plan shows \
+             all topics that can be reused"
                 .to_owned(),
         );
     }
@@ -116,7 +116,7 @@ fn report_dropped(
     }
 
     print(&format!(
-        "MirrorMaker 2 copies these topics of {}, and truemirror does not: {}\n",
+        "MirrorMaker 2 replicates these topics from {}, but truemirror will not: {}\n",
         draft.source.name,
         dropped.join(", ")
     ))
@@ -135,7 +135,7 @@ fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<St
         let mut rows_of_topic = rows.iter().filter(|row| row.is_about_topic(topic));
         match rows_of_topic.next().or(silent) {
             Some(row) if row.action == Action::Refused => {
-                others.push(format!("{topic} cannot be continued: {}", row.remark))
+                others.push(format!("{topic} cannot be reused: {}", row.remark))
             }
             Some(row) if row.action == Action::Unknown => {
                 others.push(format!("{topic} could not be compared: {}", row.remark))
@@ -153,11 +153,12 @@ fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<St
 
     let mut lines = Vec::new();
     if !continued.is_empty() {
-        lines.push(format!("can be continued: {}", shortened(&continued)));
+        lines.push(format!("can be reused: {}", shortened(&continued)));
     }
     if let Some(advice) = start_advice.filter(|_| !waiting.is_empty()) {
         lines.push(format!(
-            "both clusters have these topics, so the pair does not begin with them by itself: {}",
+            "both clusters have these topics, so the pair will not start mirroring them \
+             automatically: {}",
             shortened(&waiting)
         ));
         lines.push(format!("{advice} --topics {}", waiting.join(",")));
@@ -227,8 +228,8 @@ mod tests {
             row("group", "equal", Action::Unknown),
         ];
         let wanted = [
-            "can be continued: equal",
-            "shifted cannot be continued: why",
+            "can be reused: equal",
+            "shifted cannot be reused: why",
             "unread could not be compared: why",
         ];
         assert_eq!(
@@ -240,7 +241,8 @@ mod tests {
         assert_eq!(
             verdicts(&["a", "b"], &undecided, Some("run: start")),
             [
-                "both clusters have these topics, so the pair does not begin with them by itself: a, b",
+                "both clusters have these topics, so the pair will not start mirroring them \
+                 automatically: a, b",
                 "run: start --topics a,b"
             ]
         );

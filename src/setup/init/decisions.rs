@@ -16,14 +16,14 @@ pub(super) struct Repair {
 pub(super) fn repair_in_pair(standby: &Detected) -> Repair {
     let name = &standby.name;
     let (policy, removal) = if standby.takeover.is_some() {
-        ("truncate", "CUTS them off the log")
+        ("truncate", "TRUNCATES the log")
     } else {
-        ("recreate", "DELETES their topic and copies it again")
+        ("recreate", "DELETES the topic and mirrors it again")
     };
     Repair {
         policy,
         effect: format!(
-            "If only the standby {name} has some records, the pair saves them in a rescue topic, \
+            "If records exist only on the standby {name}, truemirror saves them to a rescue topic, \
              then {removal}."
         ),
     }
@@ -34,8 +34,8 @@ pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
     Repair {
         policy: "fail",
         effect: format!(
-            "If only {name} has some records, their partition becomes FAILED, and truemirror \
-             removes none of them."
+            "If records exist only on {name}, their partition becomes FAILED, and truemirror \
+             removes nothing."
         ),
     }
 }
@@ -49,8 +49,8 @@ pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
     if !draft.settings.is_pair {
         let name = &destination.name;
         return format!(
-            "There is no write fence: a producer that writes to a copy at {name} makes its \
-             partition FAILED."
+            "There is no write fence: if a producer writes to a mirrored topic on {name}, that \
+             partition becomes FAILED."
         );
     }
     if !has_write_fence(draft, destination) {
@@ -62,7 +62,7 @@ pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
     let fence = "A write fence (an ACL) keeps producers from writing to the standby";
     let mut clusters = [&draft.source, destination].into_iter();
     match clusters.find(|cluster| !cluster.may_have_authorizer) {
-        Some(open) => format!("{fence}, except at {}, which has no authorizer.", open.name),
+        Some(open) => format!("{fence}, except on {}, which has no authorizer.", open.name),
         None => format!("{fence}."),
     }
 }
@@ -70,14 +70,14 @@ pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
 pub(super) fn acls(draft: &Draft, destination: &Detected) -> String {
     let name = &destination.name;
     if draft.settings.copies_acls {
-        format!("ACLs are copied, so that applications can work at {name} after a switch.")
+        format!("ACLs are synced, so applications have access on {name} after a switch.")
     } else if destination.may_have_authorizer {
         format!(
-            "ACLs are not copied: grant your applications their rights at {name}, or set \
+            "ACLs are not synced: grant your applications access on {name}, or set \
              mirror.acls.include."
         )
     } else {
-        format!("ACLs are not copied, and {name} uses none.")
+        format!("ACLs are not synced, because {name} does not use them.")
     }
 }
 
@@ -86,11 +86,11 @@ pub(super) fn new_topics(draft: &Draft) -> String {
     let is_name = |pattern: &String| is_topic_name(&pattern.replace(r"\.", "."));
     if draft.topics.iter().all(is_name) {
         format!(
-            "Topics are listed by name: a new topic at {name} is not copied until you add it to \
+            "Topics are listed by name: a new topic on {name} is not mirrored until you add it to \
              mirror.topics.include."
         )
     } else {
-        format!("A new topic at {name} is copied if it matches mirror.topics.include.")
+        format!("A new topic on {name} is mirrored if it matches mirror.topics.include.")
     }
 }
 
@@ -100,14 +100,12 @@ pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     let keys = cluster.takeover.as_ref()?;
     if keys.admits_anybody() {
         return Some(format!(
-            "The port in takeover.bind at {name} sends records without a login: let only the \
-             brokers reach it."
+            "The takeover.bind port at {name} serves records without authentication: allow only \
+             the brokers to reach it."
         ));
     }
     keys.has_login().then(|| {
-        format!(
-            "The password of the brokers of {name} is not tested until truemirror first joins them."
-        )
+        format!("The inter-broker password of {name} is not tested until the first takeover.")
     })
 }
 
@@ -115,7 +113,7 @@ pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
 pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
     let repair_lines = |cluster: &Detected, Repair { policy, effect }| {
         format!(
-            "At {}, on_divergence is \"{policy}\":\n    {effect}",
+            "On {}, on_divergence is \"{policy}\":\n    {effect}",
             cluster.name
         )
     };
@@ -127,7 +125,7 @@ pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
             lines.extend(clusters.map(|cluster| repair_lines(cluster, repair_in_pair(cluster))));
         } else {
             lines.push(
-                "The file copies in one direction. To switch there and back, run init with --pair."
+                "This configuration mirrors in one direction. For failback, run init with --pair."
                     .to_owned(),
             );
             lines.push(repair_lines(destination, repair_without_pair(destination)));

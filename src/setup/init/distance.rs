@@ -25,7 +25,7 @@ pub(super) async fn report(
         return Ok(());
     };
     print(&format!(
-        "{name} is far from this host:\n  {}\n  {}\n",
+        "{name} has a high latency from this host:\n  {}\n  {}\n",
         shortage.found, shortage.remedy
     ))
 }

@@ -58,9 +58,9 @@ impl Detected {
         let name = &self.name;
         Some(if self.may_have_authorizer {
             format!(
-                "{name} shows no topics: its authorizer hides each topic on which {} lacks the \
-                 right Describe.\n  init ends with the commands that grant the rights for the \
-                 topics that you name",
+                "{name} lists no topics: its authorizer hides all topics that {} is not allowed to \
+                 describe.\n  \
+                 At the end, init prints the commands that grant access to the topics you select",
                 self.principal
             )
         } else {

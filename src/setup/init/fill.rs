@@ -38,7 +38,7 @@ pub(super) async fn report(
 
     let text = lines.join("\n").replace('\n', "\n  ");
     print(&format!(
-        "time to copy the offsets at which {source} has no record:\n  {text}\n"
+        "time to fill the offsets that have no record on {source}:\n  {text}\n"
     ))
 }
 

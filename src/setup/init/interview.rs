@@ -42,16 +42,18 @@ pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<()
 
     let question = "Name of the active cluster, which clients use now";
     let active = prompt.read(question, Some(defaults.source), checked_name)?;
-    let question = format!("Name of the {role}, which gets the copies");
+    let question = format!("Name of the {role}, which the topics are mirrored to");
     let standby = prompt.read(&question, Some(defaults.destination), |name| {
         if name == active {
-            return Err(format!("{active} is the active cluster: type another name"));
+            return Err(format!(
+                "{active} is the active cluster: enter a different name"
+            ));
         }
         checked_name(name)
     })?;
 
     let question = format!(
-        "Do you want to switch back later? truemirror then runs at {active} and at {standby}."
+        "Do you want to be able to fail back? truemirror then runs at both {active} and {standby}."
     );
     mirror.settings.is_pair = prompt.confirm(&question, if is_migration { "no" } else { "yes" })?;
     mirror.settings.is_migration = is_migration;
@@ -91,7 +93,7 @@ pub(super) fn choose_prefix(
     let keeps_prefix = match prompt {
         Some(prompt) if !is_decided => {
             let question =
-                format!("MirrorMaker 2 calls the copy of orders {prefix}orders. Keep such names?");
+                format!("MirrorMaker 2 renames orders to {prefix}orders. Keep this prefix?");
             prompt.confirm(&question, "yes")?
         }
         _ => args.keep_prefix,
@@ -103,7 +105,7 @@ pub(super) fn choose_prefix(
         }
     } else {
         let reason = format!(
-            "topics keep their names; the copy of orders is orders, not {prefix}orders. See \
+            "topics keep their names: orders is mirrored as orders, not as {prefix}orders. See \
              --keep-prefix"
         );
         request.notes.warn("replication.policy.class", &reason);
@@ -176,7 +178,7 @@ pub(super) fn draft(
             .iter()
             .filter(|pattern| !TIERING_PATTERNS.contains(pattern));
         settings.config_exclude = excluded.map(ToString::to_string).collect();
-        print("Both clusters have tiered storage, so tiered topics get tiered copies.\n")?;
+        print("Both clusters have tiered storage, so tiered topics stay tiered when mirrored.\n")?;
     }
 
     if let Some(prompt) = prompt
@@ -184,7 +186,7 @@ pub(super) fn draft(
         && both_have_acls
     {
         let question = format!(
-            "Copy the ACLs, so that applications can work at {}?",
+            "Sync the ACLs, so that applications have access on {}?",
             destination.name
         );
         settings.copies_acls = prompt.confirm(&question, "yes")?;
@@ -196,8 +198,8 @@ pub(super) fn draft(
         let patterns = old_copies::patterns(prefix, &source.metadata, &destination.metadata);
         if !patterns.is_empty() {
             print(&format!(
-                "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back to \
-                 {}\n",
+                "adding {} to mirror.topics.exclude: a pair would mirror MirrorMaker 2's copies \
+                 back to {}\n",
                 shortened(&patterns),
                 source.name
             ))?;
@@ -260,12 +262,12 @@ fn choose_topics(
     let default = (!names.is_empty()).then(|| format!("all {}", names.len()));
     if default.is_some() {
         prompt.show(&format!(
-            "  topics of {}: {}",
+            "  topics on {}: {}",
             source.name,
             shortened(&names)
         ))?;
     }
-    prompt.show("  .* includes all topics, also those of the future")?;
+    prompt.show("  .* matches all topics, including future ones")?;
 
     let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",

@@ -37,7 +37,7 @@ impl Missing<'_> {
             }
             MissingSetting::Login | MissingSetting::Mechanism(_) => {
                 self.ask_for_mechanism()?;
-                let question = format!("User at {name}");
+                let question = format!("Username on {name}");
                 let default = self.earlier_answer(&["username"]);
                 self.ask_for_key(
                     "username",
@@ -52,9 +52,7 @@ impl Missing<'_> {
 
     fn ask_for_authority(&mut self) -> Result<(), InitError> {
         let name = &self.peer.name;
-        let question = format!(
-            "File with the authority of the certificates of {name} (PEM), or a trust store"
-        );
+        let question = format!("CA certificate file for {name} (PEM), or a trust store");
         let default = self.earlier_answer(&["ca_file", "truststore_file"]);
         self.keys.remove(&["ca_file", "truststore_"]);
         let file = self.ask_for_key("ca_file", &question, default.as_deref())?;
@@ -65,7 +63,7 @@ impl Missing<'_> {
             self.keys.set("truststore_file", &file);
             self.ask_for_password(
                 "truststore_password_file",
-                "Password of the trust store",
+                "Trust store password",
                 "truststore-password",
             )?;
         }
@@ -76,7 +74,7 @@ impl Missing<'_> {
         let default = self.earlier_answer(&["cert_file", "keystore_file"]);
         self.keys
             .remove(&["cert_file", "keystore_", "key_password_"]);
-        let question = "File with our certificate (PEM), or a key store";
+        let question = "Client certificate file (PEM), or a key store";
         let file = self.ask_for_key("cert_file", question, default.as_deref())?;
 
         if store_of(&file).is_some() {
@@ -84,7 +82,7 @@ impl Missing<'_> {
             self.keys.set("keystore_file", &file);
             return self.ask_for_password(
                 "keystore_password_file",
-                "Password of the key store",
+                "Key store password",
                 "keystore-password",
             );
         }
@@ -94,24 +92,20 @@ impl Missing<'_> {
 
     /// The keys of `[destination.takeover.tls]`.
     pub(super) fn ask_for_server_certificate(&mut self) -> Result<(), InitError> {
-        let question = "File with a certificate for that host, which the brokers trust (PEM)";
+        let question = "Certificate file for that host, trusted by the brokers (PEM)";
         self.ask_for_key("cert_file", question, None)?;
         self.ask_for_pem_key()
     }
 
     /// The keys of `[destination.takeover.sasl]`.
     pub(super) fn ask_for_broker_login(&mut self) -> Result<(), InitError> {
-        self.ask_for_key(
-            "username",
-            "User with which the brokers log in to each other",
-            None,
-        )?;
-        self.ask_for_password("password_file", "Password of this user", "password")
+        self.ask_for_key("username", "Username for inter-broker authentication", None)?;
+        self.ask_for_password("password_file", "Password for this user", "password")
     }
 
     fn ask_for_pem_key(&mut self) -> Result<(), InitError> {
         let default = self.earlier_answer(&["key_file"]);
-        let key = self.ask_for_key("key_file", "File with its key (PEM)", default.as_deref())?;
+        let key = self.ask_for_key("key_file", "Private key file (PEM)", default.as_deref())?;
         if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
             self.ask_for_key_password()?;
         }
@@ -119,7 +113,7 @@ impl Missing<'_> {
     }
 
     fn ask_for_key_password(&mut self) -> Result<(), InitError> {
-        self.ask_for_password("key_password_file", "Password of the key", "key-password")
+        self.ask_for_password("key_password_file", "Private key password", "key-password")
     }
 
     /// The earlier answer for one of `keys`: of this cluster, or else of the other.
@@ -150,7 +144,7 @@ impl Missing<'_> {
                 .ok_or_else(|| {
                     let key_prefix = &self.peer.key_prefix;
                     format!(
-                        "type one of the three names; for another login start init with \
+                        "type one of the three names; for other mechanisms, run init with \
                          {key_prefix}properties_file=FILE"
                     )
                 })
@@ -168,7 +162,7 @@ impl Missing<'_> {
     ) -> Result<String, InitError> {
         let answer = self.prompt.read(question, default, |answer| {
             if answer.is_empty() {
-                return Err("an answer is needed".to_owned());
+                return Err("a value is required".to_owned());
             }
             if key.ends_with("_file") {
                 std::fs::File::open(answer).map_err(|error| format!("{answer}: {error}"))?;

@@ -95,7 +95,7 @@ pub enum InitError {
     },
     /// There is nothing to include.
     #[error(
-        "the active cluster shows no topics: name them with --topics, or include all with \
+        "the active cluster lists no topics: specify them with --topics, or include all with \
          --topics '.*'"
     )]
     NoTopics,
@@ -272,7 +272,7 @@ async fn report_import(
     if reads_file(destination) || drafts.iter().any(|draft| reads_file(&draft.source)) {
         let file = login_file.display();
         print(&format!(
-            "keep {file}: truemirror reads TLS and logins from it\n"
+            "keep {file}: truemirror reads TLS settings and credentials from it\n"
         ))?;
     }
     Ok(())

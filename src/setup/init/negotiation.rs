@@ -123,7 +123,7 @@ impl<'a> Negotiation<'a> {
     /// Points the keys at a valid file of a client. False if the operator has no such file.
     pub(super) fn ask_for_properties_file(&mut self, prompt: &Prompt) -> Result<bool, StdinError> {
         let question = format!(
-            "A client.properties for {}, with the login of truemirror",
+            "A client.properties for {}, with truemirror's credentials",
             self.peer.name
         );
         let answer = prompt.optional(&question, |file| {
@@ -143,9 +143,9 @@ impl<'a> Negotiation<'a> {
     fn failure_text(&self, error: &ClusterError, plain_error: Option<&ClusterError>) -> String {
         let name = &self.peer.name;
         let reason = match (error.kind(), plain_error) {
-            (ClusterError::ClosedAtOnce { .. }, _) => format!("{name} asks for a login"),
+            (ClusterError::ClosedAtOnce { .. }, _) => format!("{name} requires authentication"),
             (error, Some(plain)) => format!(
-                "{name}: {}\n  a second try with TLS failed too: {}",
+                "{name}: {}\n  a second attempt with TLS also failed: {}",
                 cause(plain),
                 cause(error)
             ),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use truemirror_config::Config;
-use truemirror_kafka::cluster::tools::quoted;
+use truemirror_kafka::cluster::tools::{admin_file, quoted};
 
 use super::draft::{Detected, Draft};
 
@@ -50,7 +50,7 @@ pub(super) fn next_steps(
     }
     if is_pair {
         steps.push(Step {
-            text: format!("Copy {file}, and the files that it names, to a host at each site."),
+            text: format!("Copy {file}, and the files that it refers to, to a host at each site."),
             commands: Vec::new(),
         });
     }
@@ -88,7 +88,7 @@ pub(super) fn next_steps(
     out.push('\n');
     for Site { cluster, config } in sites {
         out.push_str(&format!(
-            "Page of truemirror at {}, from its own host: http://{}/\n",
+            "Status page at {}, reachable from its own host: http://{}/\n",
             cluster.name, config.http.bind
         ));
     }
@@ -121,14 +121,15 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
     // --side cannot choose one of several sources.
     let [draft] = drafts else {
         return Some(Step {
-            text: "Print the commands that grant the rights, and run them as an administrator:"
-                .to_owned(),
+            text:
+                "Print the commands that grant the permissions, and run them as an administrator:"
+                    .to_owned(),
             commands: vec![start],
         });
     };
 
     let mut lines = vec![
-        "Grant the rights, with kafka-acls.sh on your PATH.".to_owned(),
+        "Grant the permissions. This needs kafka-acls.sh on your PATH.".to_owned(),
         "Skip a cluster with allow.everyone.if.no.acl.found=true: new ACLs would lock out its \
          other clients."
             .to_owned(),
@@ -143,9 +144,10 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
             command.push_str(&format!(" --site {word}"));
         }
         if cluster.protocol != "PLAINTEXT" {
-            let admin_file = format!("{}-admin.properties", name.word());
+            let server = cluster.servers.first().map(ToString::to_string);
+            let admin_file = admin_file(name.chosen.as_deref(), &server.unwrap_or_default());
             lines.push(format!(
-                "Save the client.properties of an administrator of {name} as {admin_file}."
+                "Save an administrator's client.properties for {name} as {admin_file}."
             ));
             command.push_str(&format!(" --admin-config {admin_file}"));
         }

@@ -32,7 +32,7 @@ impl Notes {
 
     /// Notes a key whose value an argument replaces.
     pub(super) fn replaced(&mut self, key: &str, flag: &str) {
-        self.warn(key, &format!("{flag} replaces its value"));
+        self.warn(key, &format!("{flag} overrides its value"));
     }
 
     pub(super) fn add(&mut self, weight: Weight, subject: &str, reason: &str) {
@@ -49,9 +49,9 @@ impl Notes {
 
     /// The warnings, and then the harmless notes. `files` names the input.
     pub(super) fn text(&self, files: &str) -> String {
-        let warnings = format!("WARNING: truemirror will act differently from {files}");
+        let warnings = format!("WARNING: truemirror will behave differently from {files}");
         self.section(Weight::Warning, &warnings)
-            + &self.section(Weight::Harmless, "not taken or different, but harmless")
+            + &self.section(Weight::Harmless, "ignored or different, but harmless")
     }
 
     fn section(&self, weight: Weight, heading: &str) -> String {

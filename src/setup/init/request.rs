@@ -85,8 +85,8 @@ fn request_of_import(
     let import = mm2::import(&input.file, args, &mut notes).map_err(refused)?;
     if describes_one_source(args) && import.flows.len() > 1 {
         return Err(InitError::Usage(format!(
-            "{files} copies from several clusters to {}, but --mirror, --source and \
-             --source-security are for one: remove them, and edit the written file",
+            "{files} replicates from several clusters to {}, but --mirror, --source and \
+             --source-security apply to only one: remove them, and edit the generated file",
             import.target.alias
         )));
     }
@@ -120,7 +120,7 @@ fn request_of_import(
         add_security(&mut given, &cluster, login_file, &mut notes);
 
         if given.servers.addresses.is_empty() {
-            let remedy = |why| refused(format!("{why}; give the addresses with {}", flag(side)));
+            let remedy = |why| refused(format!("{why}; specify the addresses with {}", flag(side)));
             given.servers.addresses = cluster.servers.map_err(remedy)?;
         } else if let Some(key) = &cluster.servers_key {
             notes.replaced(key, flag(side));
@@ -131,7 +131,8 @@ fn request_of_import(
     let mut mirrors = Vec::new();
     for flow in import.flows {
         let topics = if topics.is_empty() {
-            let with_remedy = |reason| refused(format!("{reason}; name the topics with --topics"));
+            let with_remedy =
+                |reason| refused(format!("{reason}; specify the topics with --topics"));
             flow.topics.map_err(with_remedy)?
         } else {
             topics.to_vec()
@@ -208,7 +209,7 @@ fn servers_of_properties_file(keys: &Keys) -> Option<Servers> {
 /// Points at `file` for the security of the cluster, or notes why its keys are not used.
 fn add_security(given: &mut Given, cluster: &Cluster, file: &Path, notes: &mut Notes) {
     let cause = if !given.keys.is_empty() {
-        "an argument or a field of Strimzi gives its security"
+        "its security settings come from an argument or a Strimzi field"
     } else if !cluster.has_protocol() {
         "it has no security.protocol"
     } else {

@@ -133,7 +133,7 @@ impl Keys {
 
         if let Some(scheme) = contradicting {
             return Err(format!(
-                "{scheme}:// in front of an address contradicts the protocol {protocol} of the \
+                "the {scheme}:// prefix of an address contradicts the protocol {protocol} in the \
                  other settings: remove {scheme}://"
             ));
         }
@@ -318,7 +318,7 @@ mod tests {
         let unknown = keys(&[("user", "x")]).security("--source-security");
         let message = unknown.unwrap_err().to_string();
         assert!(
-            message.starts_with("--source-security:2:1: user: unknown key"),
+            message.starts_with("--source-security:2:1: user: unknown setting"),
             "{message}"
         );
     }

@@ -8,7 +8,7 @@ use super::draft::{Detected, Draft};
 use super::takeover::BENEFIT;
 use crate::quoting::{key, value};
 
-const FILL_METHOD: &str = "method = \"takeover\"   # old and transactional topics copy faster";
+const FILL_METHOD: &str = "method = \"takeover\"   # speeds up old and transactional topics";
 
 /// The settings of each process.
 pub(super) fn process_tables() -> String {
@@ -47,8 +47,9 @@ pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
     }
     if active.is_on_this_host() && standby.is_on_this_host() {
         way_back.push_str(
-            "# Both sites run on one host, so this one has other ports.\n\
-             listener.bind = \"127.0.0.1:9496\"\nhttp.bind = \"127.0.0.1:9497\"\n",
+            "# Both sites run on one host, so this one uses different ports.\n\
+             listener.bind = \"127.0.0.1:9496\"\n\
+             http.bind = \"127.0.0.1:9497\"\n",
         );
     }
 
@@ -93,8 +94,9 @@ pub(super) fn takeover_lines(cluster: &Detected, prefix: &str) -> String {
 
     let risk = decisions::takeover_port(cluster).map(|risk| format!("# {risk}\n"));
     format!(
-        "# truemirror joins the brokers of {} for a moment. With the right for that, it can lead \
-         each partition.\n{}{}",
+        "# truemirror briefly joins {} as a broker. This permission allows it to lead any \
+         partition.\n\
+         {}{}",
         cluster.name,
         risk.unwrap_or_default(),
         keys.lines(prefix)

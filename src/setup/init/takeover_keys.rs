@@ -65,7 +65,7 @@ impl TakeoverKeys {
         let mut lines = format!("{prefix}controllers = {}\n", list(&self.controllers));
         if let Some(id) = self.broker_id {
             lines.push_str(&format!(
-                "{prefix}broker_id = {id}   # no broker and no controller may have this node.id\n"
+                "{prefix}broker_id = {id}   # must not be the node.id of any broker or controller\n"
             ));
         }
 

@@ -64,7 +64,7 @@ fn mirror_tables(draft: &Draft) -> String {
     let settings = &draft.settings;
     let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
         format!(
-            "cluster_id = {}   # truemirror refuses another cluster at these addresses\n",
+            "cluster_id = {}   # truemirror rejects any other cluster at these addresses\n",
             value(id)
         )
     });
@@ -84,7 +84,7 @@ fn mirror_tables(draft: &Draft) -> String {
 
     let interval = settings.groups_seconds.map(|number| {
         seconds(number)
-            + "   # without this key, the commits of busy groups are copied every second"
+            + "   # without this setting, the offsets of active groups are synced every second"
     });
     let mut groups = lines([
         ("sync", settings.skips_groups.then(|| "false".to_owned())),
@@ -192,7 +192,7 @@ fn included(draft: &Draft) -> String {
         let matched: Vec<_> = topics.map(|(name, topic)| (*name, *topic)).collect();
         let remark = match &*matched {
             [] if draft.source.may_have_authorizer => "not visible so far".to_owned(),
-            [] => "no topic now".to_owned(),
+            [] => "no matching topic yet".to_owned(),
             [(_, topic)] => counted(topic.partitions.len(), "partition"),
             several => {
                 let names: Vec<&str> = several.iter().map(|(name, _)| &***name).collect();
@@ -375,7 +375,10 @@ mod tests {
     fn a_source_without_topics_is_explained() {
         let mut source = found("eu", "one", &[("__consumer_offsets", 1)]);
         let why = source.no_topics_note().unwrap();
-        assert!(why.contains("User:it's lacks the right Describe"), "{why}");
+        assert!(
+            why.contains("User:it's is not allowed to describe"),
+            "{why}"
+        );
         source.may_have_authorizer = false;
         assert!(source.no_topics_note().unwrap().contains("no authorizer"));
     }

@@ -26,7 +26,7 @@ impl Announcements {
             }
             match text("action") {
                 "recreate" => announced.add(text("name"), Destruction::Deleted),
-                "truncate" if !text("remark").contains("removes 0 records") => {
+                "truncate" if !text("remark").contains("will remove 0 records") => {
                     announced.add(text("name"), Destruction::Truncated)
                 }
                 "unknown" if !text("what").contains("user") => announced.has_unknown = true,
@@ -45,7 +45,7 @@ impl Announcements {
                 self.has_unknown = true;
             } else if words.starts_with("DELETE") {
                 self.add(topic, Destruction::Deleted);
-            } else if !words.starts_with("REMOVE 0 records") {
+            } else if !words.ends_with("removing 0 records") {
                 self.add(topic, Destruction::Truncated);
             }
         }

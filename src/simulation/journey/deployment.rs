@@ -337,7 +337,7 @@ impl Deployment {
                 .err()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            let advises_other = error.contains("name another one with --server");
+            let advises_other = error.contains("select one with --server");
             next.set(advises_other.then_some(place + 1));
 
             if line.contains("describe") || line.contains("status") {

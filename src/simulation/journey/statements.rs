@@ -194,7 +194,7 @@ pub(super) fn refusal(command: &Outcome) -> Option<String> {
             let mut refused = command
                 .output
                 .lines()
-                .filter(|line| line.contains("REFUSED"));
+                .filter(|line| line.contains("REJECTED"));
             let lasting =
                 refused.find(|line| !line.contains("COORDINATOR") && !line.contains("TIMED_OUT"));
             lasting.map(str::to_owned)

@@ -178,7 +178,7 @@ impl World {
         let lines = warnings::take();
         let story = &self.story;
         let is_logged = lines.iter().any(|line| {
-            line["message"].starts_with("partition stands still")
+            line["message"].starts_with("partition is stalled")
                 && line["topic"] == "t"
                 && line["reason"].contains(&side.to_string())
         });

@@ -202,7 +202,7 @@ fn a_repeated_switch_carries_the_offsets_of_its_own_topics() {
     between_waves(async |stage, host| {
         for offset in [60, 90] {
             set_offset(&mut stage.east.state(), offset);
-            expect(stage, host, FIRST_WAVE, 0, "only copies the offsets").await;
+            expect(stage, host, FIRST_WAVE, 0, "only syncs the offsets").await;
             assert_eq!(position(&stage.west), offset);
         }
     });
@@ -250,7 +250,7 @@ fn an_offset_in_late_records_is_carried_only_up_to_the_switch() {
         set_offset(&mut stage.east.state(), 103);
         stage.settle().await;
 
-        expect(stage, host, SECOND_WAVE, 0, "not known to be equal").await;
+        expect(stage, host, SECOND_WAVE, 0, "not known to be identical").await;
         assert_eq!(position(&stage.west), 100);
         expect(
             stage,
@@ -271,7 +271,7 @@ fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
         produce(&stage.east, "invoices", 5);
         stage.start(host).await;
 
-        expect(stage, host, "status", 0, "Nothing to do").await;
+        expect(stage, host, "status", 0, "No action needed").await;
         assert_eq!(
             [
                 end_of(&stage.east, "orders"),
@@ -354,10 +354,10 @@ fn finish_waits_for_the_other_site_and_for_rescued_records() {
 
         stage.east.start();
         stage.settle().await;
-        expect(stage, WEST, "finish --yes", 1, "does not run at east").await;
+        expect(stage, WEST, "finish --yes", 1, "is not running at east").await;
 
         stage.start(EAST).await;
-        expect(stage, WEST, "finish --yes", 1, "wait for their replay").await;
+        expect(stage, WEST, "finish --yes", 1, "have not been replayed yet").await;
     });
 }
 

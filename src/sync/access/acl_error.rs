@@ -57,7 +57,7 @@ pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError
             "{message}; {}",
             tools.remedy(&[operation], &["--cluster"])
         )),
-        _ => RoundError::Failed(format!("{message} (at the {side})")),
+        _ => RoundError::Failed(format!("{message} (on the {side})")),
     })
 }
 
@@ -113,7 +113,7 @@ mod tests {
         };
         assert_eq!(
             logged(Side::Source, "Describe"),
-            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the \
+            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it on the \
              source: kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal \
              User:ANONYMOUS --operation Describe --cluster"
         );

@@ -117,7 +117,7 @@ impl ReportedJob for AclCopy {
                 if self.without_authorizer.replace(side) != Some(side) {
                     info!(
                         mirror = %self.context.mirror, %side,
-                        "the cluster has no authorizer: truemirror copies no ACLs until it has one"
+                        "the cluster has no authorizer: ACLs are not synced until it has one"
                     );
                 }
                 debug!(mirror = %self.context.mirror, %side, "no authorizer, no ACLs");
@@ -270,7 +270,7 @@ impl AclCopy {
         match first_refusal {
             None => Ok(()),
             Some(first) => Err(AclError::failed(format!(
-                "the destination refused {refused} changes of ACLs, the first: {first}"
+                "the destination rejected {refused} ACL changes, starting with: {first}"
             ))),
         }
     }
@@ -490,7 +490,7 @@ async fn require_alter(
 
     if lacks(cluster.cluster_authorized_operations, ALTER) {
         let message = format!(
-            "ACLs may not be changed; {}",
+            "not authorized to change ACLs; {}",
             destination.tools().remedy(&["Alter"], &["--cluster"])
         );
         return Err(AclError::failed(message));

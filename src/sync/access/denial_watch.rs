@@ -71,7 +71,8 @@ impl DenialWatch {
 
         warn!(
             %mirror, topics = abridged(&removed, 5),
-            "somebody has removed the ACL that denied Write at the destination. {KEEP_FENCE}"
+            "the ACL that denied Write on the destination was removed outside truemirror. \
+             {KEEP_FENCE}"
         );
         if states.pairing(mirror).is_some() {
             states

@@ -26,13 +26,13 @@ const NAMED: usize = 5;
 #[derive(Debug, thiserror::Error)]
 pub enum LiftError {
     #[error(
-        "the topics are stopped, but {cluster} does not show whether they have a write fence: \
-         {error}; repeat the command"
+        "the topics are stopped, but truemirror cannot check for a write fence on {cluster}: \
+         {error}; run the command again"
     )]
     Unread { cluster: String, error: String },
     #[error(
-        "the topics are stopped, but truemirror cannot remove the write fence of {topics} at \
-         {cluster}; repeat the command, or run: {command}"
+        "the topics are stopped, but truemirror cannot remove the write fence for {topics} on \
+         {cluster}; try again, or run: {command}"
     )]
     NotRemoved {
         topics: String,
@@ -100,9 +100,9 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
 
     warn!(
         %mirror, topics = names,
-        "the failover has removed the ACL that denied Write to all users at {destination}, as the \
-         write fence of a switch does. If an administrator had closed these topics, create the ACL \
-         again"
+        "the failover removed an ACL that denied Write to all users on {destination}, because it \
+         looked like the write fence of a switch. If an administrator had locked these topics, \
+         recreate the ACL"
     );
     Ok(())
 }

@@ -97,7 +97,7 @@ impl ReportedJob for QuotaCopy {
                     self.logged_unsupported = true;
                     info!(
                         mirror = %self.context.mirror,
-                        "client quotas are not copied: the source is older than Kafka 2.6 and \
+                        "client quotas are not synced: the source is older than Kafka 2.6 and \
                          cannot list them"
                     );
                 }
@@ -192,7 +192,7 @@ fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError
     let message = chain(error);
     match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
-            "the {side}: {message}; bring its Kafka up to date, or set mirror.quotas.sync = false"
+            "the {side}: {message}; upgrade its brokers, or set mirror.quotas.sync = false"
         )),
         AdminError::Request(_) | AdminError::LeftOut { .. } => {
             RoundError::Unreached(message.to_string())

@@ -160,7 +160,7 @@ impl ReadOnly {
         if denied > 0 {
             info!(
                 %mirror, topics = denied,
-                "mirrored topics are read-only: an ACL denies Write to everybody except super users"
+                "mirrored topics are read-only: an ACL denies Write to all users except superusers"
             );
         }
         fail_if_refused(&destination.tools(), "create", &refusals)
@@ -217,7 +217,7 @@ impl ReadOnly {
         if !gone.is_empty() {
             info!(
                 %mirror, topics = ?gone,
-                "topics are not read-only any more: truemirror removed the ACL that denied Write"
+                "topics are no longer read-only: truemirror removed the ACL that denied Write"
             );
         }
         self.forget(gone).await?;
@@ -362,7 +362,7 @@ impl ReportedJob for ReadOnlyCheck {
 
 fn no_authorizer() -> String {
     format!(
-        "the destination has no authorizer and cannot deny writes to the copies: set \
+        "the destination has no authorizer and cannot deny writes to the mirrored topics: set \
          authorizer.class.name there, {OR_DETECT}"
     )
 }
@@ -484,9 +484,9 @@ impl ReadOnlyCheck {
 
         Ok(match &self.principal {
             Some((Principal::Ordinary(message), _)) => Some(format!(
-                "truemirror's principal is no super user at the destination ({message}). An ACL \
-                 that denies Write would stop truemirror too, so truemirror creates none: add the \
-                 principal to super.users of all brokers and controllers, {OR_DETECT}"
+                "truemirror's principal is not a superuser on the destination ({message}). An ACL \
+                 that denies Write would block truemirror too, so none is created: add the \
+                 principal to super.users on all brokers and controllers, {OR_DETECT}"
             )),
             _ => None,
         })

@@ -215,7 +215,7 @@ impl StandbyFence {
             let is_set_again = self.sets_fences;
             warn!(
                 %mirror, topics, is_set_again,
-                "somebody has removed the write fence of the standby. {KEEP_FENCE}"
+                "the write fence on the standby was removed outside truemirror. {KEEP_FENCE}"
             );
             states
                 .set_notes(mirror, removed, Note::FenceRemoved)
@@ -248,7 +248,8 @@ impl StandbyFence {
             return Ok(());
         }
         Err(AclError::failed(format!(
-            "no ACL tells the writers of {} from truemirror; allow Write only to named principals",
+            "the ACLs do not distinguish the producers of {} from truemirror; allow Write only to \
+             named principals",
             abridged(&unprotected, 5)
         )))
     }

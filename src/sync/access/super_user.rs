@@ -71,7 +71,7 @@ impl MirrorContext {
         // no test ACL is needed.
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                let message = "it may not describe ACLs";
+                let message = "it is not authorized to describe ACLs";
                 return Ok(Principal::Ordinary(message.to_owned()));
             }
             described => described.map_err(|error| at_destination(&self.destination, &error))?,
@@ -109,7 +109,7 @@ impl MirrorContext {
             .map_err(|error| at_destination(&self.destination, &error))?;
         if let Some(Err(refusal)) = created.into_iter().next() {
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-                let message = "it may not create ACLs";
+                let message = "it is not authorized to create ACLs";
                 return Ok(Principal::Ordinary(message.to_owned()));
             }
             let message = format!("cannot create {rule}: {refusal}");
@@ -132,7 +132,7 @@ impl MirrorContext {
 
             if !self.is_exempt_from(&connection, group, rule).await? {
                 let message = format!(
-                    "an ACL that denies access to everybody applies to it at broker {broker}"
+                    "an ACL that denies access to all users applies to it on broker {broker}"
                 );
                 return Ok(Principal::Ordinary(message));
             }
@@ -140,9 +140,7 @@ impl MirrorContext {
         }
 
         if tested.is_empty() {
-            return Err(AclError::unreached(
-                "no broker of the destination can be asked",
-            ));
+            return Err(AclError::unreached("no destination broker is reachable"));
         }
         Ok(Principal::SuperUser(tested))
     }
@@ -173,7 +171,7 @@ impl MirrorContext {
         let shown = describe_acls_like(connection, rule, false, self.request_timeout).await;
         let shown = shown.map_err(|error| at_destination(&self.destination, &error))?;
         if !shown.contains(rule) {
-            return Err(retriable(format!("somebody has removed {rule}")));
+            return Err(retriable(format!("{rule} was removed outside truemirror")));
         }
         Ok(is_allowed)
     }
@@ -241,7 +239,7 @@ pub(crate) async fn wait_for_rules(
         }
         if !polls.next().await {
             return Err(retriable(format!(
-                "a broker of the {} has not applied a change of ACLs yet, such as {first}",
+                "a broker of the {} has not applied an ACL change yet, such as {first}",
                 cluster.side()
             )));
         }

@@ -187,7 +187,7 @@ impl FillConfigs {
             if stage.is_some_and(FillStage::needs_cleaner) {
                 info!(%mirror, %topic, set, "topic configs set for a bulk fill");
             } else {
-                info!(%mirror, %topic, set, "topic configs set back after a bulk fill");
+                info!(%mirror, %topic, set, "topic configs restored after a bulk fill");
                 finished.push(topic);
             }
         }
@@ -251,8 +251,8 @@ impl FillConfigs {
         if !is_retriable_admin_error(refusal.code) && self.logged.insert(Arc::clone(topic)) {
             warn!(
                 mirror = %self.context.mirror, %topic, refused, reason = %refusal,
-                "the destination refuses a topic config of a bulk fill, so partitions of the topic \
-                 may wait; allow it at the destination; truemirror retries every second"
+                "the destination rejects a topic config that a bulk fill needs, so the topic's \
+                 partitions may stall; allow it on the destination; truemirror retries every second"
             );
         }
     }

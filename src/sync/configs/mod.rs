@@ -78,11 +78,11 @@ const CHANGES_BY_A_PROGRAM: u32 = 3;
 /// Refused keys that an error names. The log has all.
 const NAMED: usize = 5;
 
-const NO_EFFECT: &str = "the destination accepts the value, but shows another value afterwards";
+const NO_EFFECT: &str = "the destination accepts the value, but reports a different one afterwards";
 
-const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it at the \
-                      destination; truemirror retries when the source's value changes, or after \
-                      an hour";
+const REMEDY: &str = "add the config to mirror.topics.config_exclude, or allow it on the \
+                      destination; truemirror retries when the source's value changes, or after an \
+                      hour";
 
 /// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic
 /// through `hold` if it must be held with other values.
@@ -343,9 +343,9 @@ impl ConfigCopy {
         if *times == CHANGES_BY_A_PROGRAM {
             warn!(
                 mirror = %self.context.mirror, %topic, found = %changed,
-                "another program changes the retention of this mirrored topic again and again, and \
-                 truemirror sets it back. In between, the destination may delete records that the \
-                 source has. Exclude the topic from that program until truemirror stop: annotate \
+                "another tool keeps changing the retention of this mirrored topic, and truemirror \
+                 keeps reverting it. In between, the destination may delete records that the \
+                 source still has. Exclude the topic from that tool while it is mirrored: annotate \
                  Strimzi's KafkaTopic with strimzi.io/managed=false, or remove the topic from \
                  Terraform or from the script"
             );
@@ -533,7 +533,7 @@ impl ConfigCopy {
             Difference::of_job(DifferenceKind::Config, Some(topic), key, detail)
         };
         if self.check_expiry(topic, &effective(copy)) {
-            let detail = format!("{topic} needs an unlimited retention while it is mirrored");
+            let detail = format!("{topic} needs unlimited retention while it is mirrored");
             due.differences.push(difference("retention", detail));
         }
 
@@ -671,7 +671,7 @@ fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal)
         _ => String::new(),
     };
     Some(format!(
-        "{operation} of topic {topic} at the {side}: {refusal}{remedy}"
+        "{operation} of topic {topic} on the {side}: {refusal}{remedy}"
     ))
 }
 
@@ -707,7 +707,7 @@ mod tests {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
         let short = shortened(&all[..2]);
         assert!(
-            short.starts_with("not copied: key0, key1; name the key in"),
+            short.starts_with("not copied: key0, key1; add the config to"),
             "{short}"
         );
         let long = shortened(&all);

@@ -84,7 +84,7 @@ impl Choice<'_> {
             logs(&self.context.destination, names.into_iter().cloned(), limit).await;
 
         for (leader, error) in silent {
-            let what = format!("ends of logs at destination broker {}", leader.0);
+            let what = format!("end offsets on destination broker {}", leader.0);
             stats.unreached(&what, &error);
         }
 
@@ -96,7 +96,9 @@ impl Choice<'_> {
         }
         for offsets in pending.values() {
             if let Some(name) = offsets.keys().find(|name| !logs.contains_key(*name)) {
-                stats.deferred = Some(format!("the destination gives no end of {name}"));
+                stats.deferred = Some(format!(
+                    "the destination did not report the end offset of {name}"
+                ));
             }
         }
         logs
@@ -162,7 +164,7 @@ impl Choice<'_> {
                         destination_offset(group, name).is_some_and(|at| at < commit.offset);
                     if rises {
                         let message = format!(
-                            "{name}: the last record of the copy cannot be read at both clusters"
+                            "{name}: the last mirrored record cannot be read on both clusters"
                         );
                         stats.note_retriable(message);
                     }

@@ -50,7 +50,10 @@ pub(super) async fn commit(
 
     for (group, offsets, outcome) in outcomes {
         let responses = outcome.unwrap_or_else(|error| {
-            stats.unreached(&format!("commit for group {}", in_prose(&group)), &error);
+            stats.unreached(
+                &format!("offset commit for group {}", in_prose(&group)),
+                &error,
+            );
             Vec::new()
         });
 
@@ -63,7 +66,7 @@ pub(super) async fn commit(
                 }
                 code if refuses_for_members(code) => is_active = true,
                 code => {
-                    let what = format!("commit for group {}, {name}", in_prose(&group));
+                    let what = format!("offset commit for group {}, {name}", in_prose(&group));
                     stats.of_group(&context.destination, &group, &what, code);
                 }
             }

@@ -169,7 +169,7 @@ impl CommitWait {
         if !self.limit.is_zero() && !self.marks.is_empty() {
             let is_complete = self.read_logs(context, scope, read_at).await;
             if !is_complete && matches!(scope, Scope::Stopped(_)) {
-                stats.note_unreached("ends of the logs that commits wait for");
+                stats.note_unreached("the end offsets that offset sync waits for");
             }
         }
 
@@ -273,9 +273,9 @@ impl CommitWait {
         {
             warn!(
                 mirror = %context.mirror, topic = %name.topic, partition = name.partition, ?limit,
-                "the commits of groups no longer wait for this copy, because it is behind for \
-                 longer than mirror.groups.max_wait. Until it has caught up, a failover can skip \
-                 work; truemirror describe shows why it is behind"
+                "offset sync is no longer waiting for this topic, because it has lagged for longer \
+                 than mirror.groups.max_wait. Until it catches up, a failover may skip work; \
+                 truemirror describe shows why it is lagging"
             );
         }
 
@@ -341,8 +341,8 @@ impl CommitWait {
 
     fn reason(&self) -> String {
         match self.marks.holders().min_by_key(|(_, since)| *since) {
-            Some((name, _)) => format!("the commits of groups wait for the copy of {name}"),
-            None => "the commits of groups wait for the next round".to_owned(),
+            Some((name, _)) => format!("offset sync is waiting for {name} to catch up"),
+            None => "waiting for the next offset sync".to_owned(),
         }
     }
 

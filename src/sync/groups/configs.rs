@@ -113,11 +113,13 @@ impl GroupConfigCopy {
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let at_destination =
             read_group_configs(&context.destination, &groups, context.request_timeout).await;
-        let mut at_destination = at_destination.map_err(RoundError::unreached)?.ok_or_else(|| {
-            let message = "the destination is older than Kafka 4.0 and has no configs of groups: \
-                           upgrade it, or name the groups in mirror.groups.exclude";
-            RoundError::Failed(message.to_owned())
-        })?;
+        let mut at_destination = at_destination.map_err(RoundError::unreached)?.ok_or_else(
+            || {
+                let message = "the destination is older than Kafka 4.0 and does not support group \
+                               configs: upgrade it, or add the groups to mirror.groups.exclude";
+                RoundError::Failed(message.to_owned())
+            },
+        )?;
 
         let mut claims = context.states.model().group_config_claims(&context.mirror);
         for (group, values) in source {
@@ -202,8 +204,8 @@ impl GroupConfigCopy {
         if self.logged_conflicts.insert(Arc::clone(group)) {
             warn!(
                 mirror = %self.context.mirror, %group, %key,
-                "another mirror copies another value of this group config, and the destination \
-                 keeps that value; give the group the same value at both sources, or name it in \
+                "another mirror syncs a different value for this group config, and the destination \
+                 keeps that value; use the same value on both sources, or add the group to \
                  mirror.groups.exclude of one mirror"
             );
         }
@@ -245,7 +247,7 @@ impl GroupConfigCopy {
         let tools = self.context.source.tools();
         info!(
             mirror = %self.context.mirror, %group,
-            "truemirror copies no configs of a group without DescribeConfigs on it; {}",
+            "truemirror cannot sync a group's configs without DescribeConfigs on it; {}",
             tools.remedy(&["DescribeConfigs"], &["--group", "*"])
         );
     }
@@ -274,8 +276,8 @@ impl GroupConfigCopy {
                 let config = in_words(&change.0, change.1.as_deref());
                 self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
-                        "the destination refuses {config} for group {}: {refusal}; let its \
-                         brokers allow the value, or change it at the source",
+                        "the destination rejects {config} for group {}: {refusal}; allow the value \
+                         on its brokers, or change it on the source",
                         in_prose(group)
                     ))
                 });
@@ -308,7 +310,7 @@ impl GroupConfigCopy {
     /// request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
         let message = format!(
-            "configs of group {} at the {side}: {refusal}",
+            "configs of group {} on the {side}: {refusal}",
             in_prose(group)
         );
         let tools = self.context.tools(side);

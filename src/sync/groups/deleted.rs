@@ -206,13 +206,14 @@ async fn send_deletion(
     match first_error {
         None => info!(
             mirror = %context.mirror, ?group,
-            "the source has lost the commits of a group: truemirror has removed their copies"
+            "a group's offsets were deleted on the source, so truemirror deleted them on the \
+             destination"
         ),
         Some(code) if code.is_of_coordinator() => return Err(TryAgain),
         Some(code) => warn!(
             mirror = %context.mirror, ?group, %code,
-            "the source has lost the commits of a group, and the destination keeps their copies; \
-             delete the group there. truemirror needs the right Delete on a group for this"
+            "a group's offsets were deleted on the source, but remain on the destination; delete \
+             the group there. To do this automatically, truemirror needs Delete on the group"
         ),
     }
     Ok(())

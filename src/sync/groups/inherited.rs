@@ -259,7 +259,7 @@ async fn read_groups(
                     by_name.insert(name, group);
                 }
                 Err(code) => {
-                    let what = format!("group {} at the destination", in_prose(&name));
+                    let what = format!("group {} on the destination", in_prose(&name));
                     stats.of_group(&context.destination, &name, &what, code);
                 }
             }
@@ -359,7 +359,9 @@ async fn plan_rewinds(
     let (logs, _) = logs(&context.destination, lost.clone(), context.request_timeout).await;
     if let Some(name) = lost.iter().find(|name| !logs.contains_key(*name)) {
         context.destination.request_refresh();
-        stats.note_retriable(format!("the destination gives no end of {name}"));
+        stats.note_retriable(format!(
+            "the destination did not report the end offset of {name}"
+        ));
     }
 
     // The states are read after the logs, so a topic that is not stopped had only copied records.
@@ -435,7 +437,10 @@ fn is_settled(
     let responses: BTreeMap<_, _> = match responses {
         Ok(responses) => responses.into_iter().collect(),
         Err(error) => {
-            stats.unreached(&format!("commit for group {}", in_prose(group)), &error);
+            stats.unreached(
+                &format!("offset commit for group {}", in_prose(group)),
+                &error,
+            );
             return false;
         }
     };
@@ -452,14 +457,14 @@ fn is_settled(
             stats.committed += 1;
             info!(
                 %mirror, group, %topic, partition, offset,
-                "group moved into the records that both clusters have: it reads on from there"
+                "group rewound to the point where the clusters diverged"
             );
             continue;
         }
 
         let what = format!(
-            "group {} can skip records of {name} from offset {offset} on, because it has read \
-             records there that the destination no longer has; truemirror cannot move it back",
+            "group {} may skip records of {name} from offset {offset} onward, because it consumed \
+             records there that the destination no longer has; truemirror cannot rewind it",
             in_prose(group)
         );
         let record = context.states.model().topic(mirror, topic);
@@ -478,7 +483,7 @@ fn is_settled(
         is_settled = false;
         if refuses_for_members(code) {
             stats.note_members(format!(
-                "{what} while it has members: stop its consumers at {}, and wait for their \
+                "{what} while it has active members: stop its consumers on {}, and wait for their \
                  session timeout",
                 context.destination.name()
             ));

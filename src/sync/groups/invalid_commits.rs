@@ -85,7 +85,9 @@ pub(super) async fn repair(
         for name in names.filter(|name| topics.contains(&name.topic)) {
             let offset = at_destination.offsets.get(name).map(|commit| commit.offset);
             match logs.get(name).map(|log| *log.start()) {
-                None => stats.note_retriable(format!("the destination gives no start of {name}")),
+                None => stats.note_retriable(format!(
+                    "the destination did not report the start offset of {name}"
+                )),
                 Some(start) if goes_to_start(offset, start, are_copied) => {
                     moved.insert(name.clone(), commit_of(start));
                 }
@@ -97,7 +99,8 @@ pub(super) async fn repair(
             info!(
                 mirror = %context.mirror, ?group, topic = %first.topic,
                 partition = first.partition, offset, partitions = moved.len(),
-                "the group has no offset within the log of the copy; the stop moves it to the start"
+                "the group has no offset within the mirrored log; resetting it to the log start \
+                 offset"
             );
             commits.insert(Arc::clone(group), moved);
         }

@@ -28,9 +28,9 @@ const TOGETHER: usize = 4_096;
 /// How long a round waits for the request of one more topic.
 const GATHER: Duration = Duration::from_millis(5);
 
-pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset \
-                                    within the log. Start the consumers with \
-                                    auto.offset.reset=earliest, or they can skip to the end";
+pub(super) const UNCHECKED: &str = "cannot verify that every group has an offset within the log. \
+                                    Start the consumers with auto.offset.reset=earliest, or they \
+                                    may skip to the end";
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
 pub(super) type LastRoundRequest = (Arc<str>, oneshot::Sender<()>);

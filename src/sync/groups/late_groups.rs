@@ -402,8 +402,9 @@ impl LateGroups<'_> {
         info!(%mirror, ?groups, cause = cause.in_words(), "groups keep their offsets in moved topics");
 
         format!(
-            "the offsets of group {} for {} are higher on {} than on {}, and are not copied because \
-             {}. The group may repeat records; compare its offsets with: truemirror describe --groups",
+            "the offsets of group {} for {} are higher on {} than on {}, and were not synced \
+             because {}. The group may reprocess records; compare its offsets with: truemirror \
+             describe --groups",
             abridged(&groups, NAMED_GROUPS),
             abridged(&Vec::from_iter(omitted.topics), NAMED_TOPICS),
             source.name(),

@@ -48,7 +48,7 @@ pub(super) async fn read_named(
     let located = match coordinators(cluster, groups, cluster.options().request_timeout).await {
         Ok(located) => located,
         Err(error) => {
-            stats.unreached("coordinators of groups", &error);
+            stats.unreached("group coordinators", &error);
             return Vec::new();
         }
     };
@@ -59,7 +59,7 @@ pub(super) async fn read_named(
             Ok(broker) => by_broker.entry(broker).or_default().push(group),
             Err(code) => {
                 let side = cluster.side();
-                let what = format!("coordinator of group {} at the {side}", in_prose(&group));
+                let what = format!("coordinator of group {} on the {side}", in_prose(&group));
                 stats.of_group(cluster, &group, &what, code);
             }
         }
@@ -110,7 +110,7 @@ pub(super) async fn read_destination(
                     at_destination.insert(group, described);
                 }
                 Err(code) => {
-                    let what = format!("group {} at the destination", in_prose(&group));
+                    let what = format!("group {} on the destination", in_prose(&group));
                     stats.of_group(&context.destination, &group, &what, code);
                 }
             }

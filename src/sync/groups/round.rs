@@ -383,7 +383,8 @@ impl OffsetCopy {
             .seen
             .follow(&self.context, copies, at_source, &records.all);
         if !Box::pin(removal).await {
-            stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
+            stats.deferred =
+                Some("the offsets of a deleted group have not been removed yet".to_owned());
         }
     }
 
@@ -543,7 +544,7 @@ impl OffsetCopy {
                 let mut offsets = match offsets {
                     Ok(offsets) => offsets,
                     Err(code) => {
-                        let what = format!("group {} at the source", in_prose(&group));
+                        let what = format!("group {} on the source", in_prose(&group));
                         stats.of_group(&self.context.source, &group, &what, code);
                         continue;
                     }
@@ -560,8 +561,9 @@ impl OffsetCopy {
 
                 if (is_new || reads_copied_topics) && response.open.contains(&group) {
                     let group = in_prose(&group);
-                    stats.deferred =
-                        Some(format!("group {group} has a commit in an open transaction"));
+                    stats.deferred = Some(format!(
+                        "group {group} has a pending transactional offset commit"
+                    ));
                 }
                 if reads_copied_topics {
                     at_source.insert(group, offsets);
@@ -626,8 +628,7 @@ impl OffsetCopy {
             self.logged_others = true;
             info!(
                 %mirror, groups = stats.others,
-                "truemirror does not copy the offsets of groups that are not consumer groups, \
-                 share groups or streams groups"
+                "truemirror syncs offsets only for consumer groups, share groups and streams groups"
             );
         }
 

@@ -126,9 +126,9 @@ impl RoundStats {
         if let Some((name, commit)) = behind {
             self.has_uncopied_commits = true;
             self.deferred = Some(format!(
-                "group {} has members at {destination}, so it cannot get offset {} of {name}; \
-                 stop its consumers there and wait for their session timeout, or add the group to \
-                 exclude in [mirror.groups]",
+                "group {} has active members on {destination}, so offset {} of {name} cannot be \
+                 committed; stop its consumers there and wait for their session timeout, or add \
+                 the group to exclude in [mirror.groups]",
                 in_prose(group),
                 commit.offset
             ));
@@ -199,7 +199,7 @@ impl RoundStats {
         match coverage {
             Ok(()) => {}
             Err(IncompleteListing::CoordinatorsUnknown(error)) => {
-                self.unreached("coordinators of groups", error)
+                self.unreached("group coordinators", error)
             }
             Err(error) => self.note_retriable(format!("on {}, {error}", cluster.name())),
         }

@@ -97,17 +97,17 @@ impl OffsetCopy {
         if is_copied && let Some(reason) = wait_reason {
             warn!(
                 mirror = %self.context.mirror, reason,
-                "the stop leaves out the last commits of some groups, because the copies lack \
-                 records that were written before them. These groups read their input again"
+                "the latest offsets of some groups were not synced, because records written before \
+                 them were not mirrored. These groups will reprocess their input"
             );
         }
         if !is_copied && let Some(first) = copies.keys().next() {
             warn!(
                 mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
                 error = last_error.as_deref().unwrap_or("a broker did not respond in time"),
-                "the stop cannot copy the last group offsets, so groups continue at the offsets of \
-                 an earlier round. A group that began to read a topic after that round has no \
-                 offset here: start it with auto.offset.reset=earliest"
+                "the final offset sync failed, so groups resume at the offsets of an earlier sync. \
+                 A group that started consuming a topic after that has no offset here: start it \
+                 with auto.offset.reset=earliest"
             );
         }
 

@@ -30,7 +30,11 @@ impl SwitchRounds {
         // If the loop has ended, `done` is dropped.
         self.0.send(SwitchRoundRequest { topics, done }).await.ok();
 
-        let ended = |_| Err(RoundError::Passing("the mirror ends".to_owned()));
+        let ended = |_| {
+            Err(RoundError::Passing(
+                "the mirror is shutting down".to_owned(),
+            ))
+        };
         result.await.unwrap_or_else(ended)
     }
 }

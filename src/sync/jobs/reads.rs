@@ -65,7 +65,7 @@ impl LastReads {
                 return;
             }
             Err(RoundError::Unreached(what)) => {
-                (format!("a request has no response: {what}"), false)
+                (format!("a request received no response: {what}"), false)
             }
             Err(
                 RoundError::Passing(error) | RoundError::Failed(error) | RoundError::Said(error),

@@ -119,7 +119,7 @@ impl<R: ReportedJob> Runner<'_, R> {
         // A model that is read only in part may show a stopped topic as mirrored.
         context.states.model().until_loaded().await;
 
-        let late = || RoundError::Failed(format!("the round took longer than {deadline:?}"));
+        let late = || RoundError::Failed(format!("the sync took longer than {deadline:?}"));
         let begun = Instant::now();
         let outcome = timeout(deadline, self.work.round()).await;
         let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) else {

@@ -116,8 +116,8 @@ impl Additions {
                     mirror = %context.mirror, topic = %name, reason,
                     partitions = ready.map_or(0, |topic| topic.entry().partitions),
                     source_partitions = stop.listed, missing_offsets = %"unknown",
-                    "stopping without waiting for new partitions of the source; the copy may lack \
-                     their records"
+                    "stopping without waiting for new source partitions; the destination may be \
+                     missing their records"
                 );
             }
             ended.push((Arc::clone(name), ready.is_some()));

@@ -59,7 +59,8 @@ pub(super) async fn note_end_of_compaction(
     context.set_note(topic, closed).await?;
     info!(
         %mirror, %topic,
-        "topic is not compacted any more: holes below its present ends count as no difference"
+        "topic is no longer compacted: holes below its current end offsets do not count as \
+         differences"
     );
     Ok(())
 }

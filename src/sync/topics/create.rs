@@ -136,8 +136,11 @@ pub(super) async fn create(
     // The listing can be older than a topic that clients have created since the failover. The next
     // round leaves this topic to them.
     let is_failed_over = is_new && context.states.model().are_all_stopped(&context.mirror);
-    let created_by_clients =
-        || StepError::Waiting("the destination has got the topic since the last listing".into());
+    let created_by_clients = || {
+        StepError::Waiting(
+            "the topic was created on the destination after the last metadata refresh".into(),
+        )
+    };
     if is_failed_over && at_destination(context, topic).await?.is_some() {
         return Err(created_by_clients());
     }
@@ -181,7 +184,7 @@ pub(super) async fn create(
                 // The sync of configs logs each of them, and tries it again.
                 info!(
                     mirror = %context.mirror, %topic, without = %left_out.join(" "),
-                    "topic is created without configs that the destination refuses"
+                    "topic created without the configs that the destination rejects"
                 );
             }
             return Ok(());
@@ -240,8 +243,8 @@ pub(super) async fn create_from_record(
     match created {
         Ok(_) => warn!(
             mirror = %context.mirror, %topic, partitions,
-            "stopped topic is created empty and without its source: it has the recorded configs \
-             only, so check its other configs"
+            "stopped topic created empty because its source is unavailable: it has only the \
+             recorded configs, so check the others"
         ),
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
         Err(error) => {

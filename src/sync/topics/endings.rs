@@ -157,7 +157,7 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     for topic in records.keys() {
         info!(
             mirror = %context.mirror, %topic,
-            "the mirrored topic is gone: truemirror forgets it, and takes a topic of this name as \
+            "the mirrored topic no longer exists: truemirror will treat a topic with this name as \
              a new topic"
         );
     }

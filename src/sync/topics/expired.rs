@@ -68,7 +68,7 @@ pub(super) async fn note_expired(
         warn!(
             mirror = %context.mirror, %topic, partition, from_offset = offsets.start,
             end_offset = offsets.end,
-            "{} has removed these offsets before they were copied or rescued; truemirror status \
+            "{} deleted these offsets before they were mirrored or rescued; truemirror status \
              shows the loss",
             context.destination.name()
         );

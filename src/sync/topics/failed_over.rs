@@ -75,8 +75,8 @@ impl FailedOver {
         if is_held_back && context.coordinates() && self.logged.insert(Arc::clone(name)) {
             warn!(
                 %mirror, topic = %name,
-                "all topics of the mirror are stopped, so truemirror does not copy this new topic \
-                 of the source; truemirror start mirrors it"
+                "all topics of the mirror are stopped, so this new source topic is not mirrored; \
+                 to mirror it, run truemirror start"
             );
         }
         is_held_back
@@ -117,8 +117,8 @@ impl FailedOver {
                     warn!(
                         %mirror, %topic,
                         "all topics of the mirror are stopped, and both clusters have this new \
-                         topic. truemirror leaves it to the clients of the destination; truemirror \
-                         start mirrors it"
+                         topic. It stays writable on the destination; to mirror it, run truemirror \
+                         start"
                     );
                 }
                 Event::Written {

@@ -146,15 +146,16 @@ async fn record_as_ours(
     if adopts {
         info!(
             %mirror, topics = records.len(),
-            "write fence taken over: truemirror is a super user, so the ACL stays until the stop"
+            "write fence taken over: truemirror is a superuser, so the ACL stays until the topic \
+             is stopped"
         );
     }
     if !unprotected.is_empty() {
         warn!(
             %mirror, topics = ?unprotected,
-            "truemirror removes the write fence to copy into these topics, and an ACL allows \
-             User:* to write to them. An old producer can write again, and its partition then \
-             becomes FAILED. Allow Write only to named principals, or make truemirror a super user"
+            "truemirror is removing the write fence to mirror into these topics, and an ACL allows \
+             User:* to write to them. If a forgotten producer writes there, its partition becomes \
+             FAILED. Allow Write only to named principals, or make truemirror a superuser"
         );
     }
     Ok(records)
@@ -167,9 +168,9 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
         &["--topic", &context.state_topic],
     );
     StepError::refusal(format!(
-        "the write fence of topic {topic} stays, because no ACL tells truemirror's principal from \
-         the other writers. Grant this principal the state topic, with the name that the brokers \
-         use for it: {grant}"
+        "the write fence for topic {topic} stays, because the ACLs do not distinguish truemirror's \
+         principal from other producers. Grant this principal access to the state topic, using the \
+         name that the brokers know it by: {grant}"
     ))
 }
 

@@ -225,7 +225,7 @@ async fn hold(
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
+        info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic config overrides applied");
     }
 
     if !is_compacted {
@@ -335,8 +335,11 @@ async fn inherit_commits(
     let names = (0..partitions).map(|partition| TopicPartition::new(topic, partition));
     let (logs, _) = logs(&context.destination, names.clone(), context.request_timeout).await;
     let ends = names.map(|name| {
-        let unknown =
-            || StepError::Waiting(format!("the destination does not say where {name} ends"));
+        let unknown = || {
+            StepError::Waiting(format!(
+                "the destination did not report the end offset of {name}"
+            ))
+        };
         Ok((name.partition, *logs.get(&name).ok_or_else(unknown)?.end()))
     });
     let ends = ends.collect::<Result<_, StepError>>()?;
@@ -362,7 +365,8 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
             })
         }
         LeaderConfigs::NotHeld(cause) => Err(StepError::Waiting(format!(
-            "the process that coordinates the mirror has not set the held configs yet: {cause}"
+            "the process that coordinates the mirror has not applied the config overrides yet: \
+             {cause}"
         ))),
     }
 }

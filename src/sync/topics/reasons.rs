@@ -125,7 +125,7 @@ pub(super) async fn give_up(
     };
     error!(
         mirror = %context.mirror, %topic, reason = %obstacle,
-        "destination topic differs from its source and cannot be {repair}"
+        "destination topic has diverged from its source and cannot be {repair}"
     );
     Ok(())
 }

@@ -127,7 +127,7 @@ async fn run_acts(
                     "destination topic is kept: the topic was paused or stopped, or on_divergence \
                      was changed"
                 );
-                log_end_of_repair(context, topic, "an operator has withdrawn it");
+                log_end_of_repair(context, topic, "an operator cancelled it");
                 continue;
             }
             Next::Create => {
@@ -149,7 +149,7 @@ async fn run_acts(
                 log_end_of_repair(
                     context,
                     topic,
-                    "the topic is created anew, and its copy begins",
+                    "the topic was recreated, and mirroring has started",
                 );
                 return Ok(Some(Ready {
                     destination_topic_id: topic_id,
@@ -222,14 +222,14 @@ async fn run_acts(
                 // Owners begin anew when the record of the topic has its id and no mark.
                 remove_mark(context, topic, ids(topic_id)).await?;
                 if is_marked {
-                    log_end_of_repair(context, topic, "the logs agree, and the copy goes on");
+                    log_end_of_repair(context, topic, "the logs match, and mirroring continues");
                 }
             }
             Err(RepairError::Fatal(obstacle)) => {
                 // Under the mark, the owners would replace the reason and begin again.
                 if is_marked {
                     remove_mark(context, topic, ids(topic_id)).await?;
-                    log_end_of_repair(context, topic, "it is given up, and the topic stays FAILED");
+                    log_end_of_repair(context, topic, "it was aborted, and the topic stays FAILED");
                 }
                 give_up(context, topic, topic_id, &obstacle).await?;
             }
@@ -341,7 +341,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
         foresee_truncation(context, subject, partition).await?;
         warn!(
             site, %mirror, %topic, partition, offset, code, %reason,
-            "repair begins: the copy differs; truemirror removes the records that only {site} has"
+            "repair begins: the topic has diverged; truncating the records that exist only on \
+             {site}"
         );
     } else {
         admit(context, subject, &subject.rescue_starts().await?).await?;
@@ -349,8 +350,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
         warn!(
             site, %mirror, %topic, partition, offset, code, %reason,
             deleted_topic_id = %topic_id, deleted_partitions = count(subject.topics.destination),
-            "repair begins: the copy differs; truemirror deletes it, and copies the topic again \
-             from the beginning"
+            "repair begins: the topic has diverged; deleting it and mirroring it again from scratch"
         );
     }
 
@@ -424,8 +424,9 @@ async fn find_group_moves(
     if !commits.hidden.is_empty() {
         warn!(
             mirror = %context.mirror, topic = %subject.name, groups = abridged(&commits.hidden, 20),
-            "truemirror may not describe these groups, so it cannot keep their offsets in the \
-             topic that it deletes. If they read it, reset them before their consumers start"
+            "truemirror is not authorized to describe these groups, so it cannot preserve their \
+             offsets when it deletes the topic. If they consume it, reset their offsets before \
+             their consumers start"
         );
     }
     Ok(subject.group_moves(Extent::Topic, &commits).await?)

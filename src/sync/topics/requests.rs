@@ -68,7 +68,7 @@ impl Requests {
             .configs
             .join(connection.peer(), Arc::clone(topic), 1, send);
         part_of(&*batch.await, topic)?.ok_or_else(|| {
-            StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
+            StepError::Waiting("the response to DescribeConfigs does not contain the topic".into())
         })
     }
 
@@ -88,7 +88,7 @@ impl Requests {
         let receiver = format!("{side} {kind:?}");
         let batch = self.ends.join(&receiver, Arc::clone(topic), 1, send);
         part_of(&*batch.await, topic)?.ok_or_else(|| {
-            StepError::Waiting(format!("the {side} does not say where the topic ends"))
+            StepError::Waiting(format!("the {side} did not report the topic's end offsets"))
         })
     }
 

@@ -62,7 +62,7 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
     let restored = restore_configs(context, topic, &mut record.restored_configs).await;
     context.write_record(topic, record.clone()).await?;
     if has_configs && restored.is_ok() {
-        info!(mirror = %context.mirror, %topic, "topic has its own configs again");
+        info!(mirror = %context.mirror, %topic, "original topic configs restored");
     }
 
     // A refused config must not keep other clients from writing.
@@ -133,7 +133,7 @@ pub(super) async fn restore_together(
         let configs = &mut record.restored_configs;
         configs.retain(|config| !taken.contains(&(Arc::clone(topic), config.clone())));
         if had_configs && configs.is_empty() {
-            info!(mirror = %context.mirror, %topic, "topic has its own configs again");
+            info!(mirror = %context.mirror, %topic, "original topic configs restored");
         }
         record.last_round_made = true;
         if record.write_denied {
@@ -204,9 +204,8 @@ async fn restore_configs(
             let refusal = refused.refusal;
             let (key, value) = refused.change;
             return Err(StepError::refusal(format!(
-                "the destination refuses {}: {refusal}; have it allow that, or give the key \
-                 another value with {} --add-config {}=VALUE, or name it in \
-                 mirror.topics.config_exclude",
+                "the destination rejects {}: {refusal}; allow it there, or set a different value \
+                 with {} --add-config {}=VALUE, or add it to mirror.topics.config_exclude",
                 in_words(&key, value.as_deref()),
                 context.destination.tools().topic_configs("--alter", topic),
                 quoted(&key)
@@ -216,7 +215,7 @@ async fn restore_configs(
 
     if !configs.is_empty() {
         return Err(StepError::Waiting(
-            "the answer to IncrementalAlterConfigs does not contain the topic".into(),
+            "the response to IncrementalAlterConfigs does not contain the topic".into(),
         ));
     }
     Ok(())

@@ -102,9 +102,9 @@ impl Selection {
         let mirror = Arc::clone(&context.mirror);
         if !left.is_empty() && !self.logged {
             self.logged = true;
-            let message = "mirror.topics does not select these topics, so truemirror copies no \
-                           records of them. The copies stay as they are, read-only: select the \
-                           topics again to go on, or make them writable with truemirror stop";
+            let message = "mirror.topics does not select these topics, so they are not being \
+                           mirrored. They stay read-only on the destination: select them again to \
+                           continue, or make them writable with truemirror stop";
             match self.on_unselected {
                 OnUnselected::Keep => warn!(%mirror, topics = ?left, "{message}"),
                 OnUnselected::Stop => info!(%mirror, topics = ?left, "{message}"),
@@ -129,9 +129,9 @@ impl Selection {
                 if stopped == Ok(true) {
                     warn!(
                         %mirror, %topic,
-                        "topic is excluded by the configuration: truemirror stops it for good, and \
-                         the copy becomes writable. With mirror.topics.on_unselected = \"keep\" \
-                         only truemirror stop does that"
+                        "topic is excluded by the configuration: truemirror is stopping it \
+                         permanently, which makes it writable. With mirror.topics.on_unselected = \
+                         \"keep\", only truemirror stop does that"
                     );
                 }
             }

@@ -160,8 +160,8 @@ pub(super) async fn keep_room(
         warn!(
             mirror = %context.mirror, topic = %name,
             limit = raised.original, raised_to = raised.raised,
-            "the copy may be larger than its original, so truemirror raises retention.bytes; \
-             truemirror status says when the limit can go back"
+            "the mirrored topic may be larger than its source, so truemirror is raising \
+             retention.bytes; truemirror status shows when the limit can be restored"
         );
         for (key, value) in &mut record.restored_configs {
             if &**key == RETENTION_BYTES {

@@ -89,9 +89,9 @@ impl SourceId {
         if differs && !self.logged_settings {
             warn!(
                 mirror = %context.mirror,
-                "the process that coordinates the mirror has other settings for it. Its settings \
-                 decide which topics are mirrored, and how: give all processes the same [[mirror]] \
-                 tables"
+                "the process that coordinates the mirror has different settings for it. Its \
+                 settings determine which topics are mirrored, and how: give all processes the \
+                 same [[mirror]] sections"
             );
         }
         self.logged_settings = differs;

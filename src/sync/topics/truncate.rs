@@ -248,8 +248,9 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             warn!(
                 mirror = %context.mirror, %topic, partition, from_offset = surplus.from,
                 end_offset = surplus.end, records = surplus.records, cleaned = surplus.is_cleaned,
-                "truemirror removes the records that only the destination has, and moves groups \
-                 back. Reset the groups that truemirror may not describe, or they skip new records"
+                "truemirror is truncating the records that exist only on the destination, and \
+                 rewinding consumer groups. Reset any groups that truemirror is not authorized to \
+                 describe, or they will skip new records"
             );
         }
 

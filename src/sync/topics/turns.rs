@@ -134,11 +134,12 @@ impl Turns {
             Ok(topics) if topics.is_empty() => {}
             Ok(topics) => {
                 let topics = abridged(&Vec::from_iter(topics), 5);
-                info!(%mirror, topics, "the mirror takes its turn");
+                info!(%mirror, topics, "starting to mirror in this direction");
                 return true;
             }
             Err(error @ TurnError::Unread) if !had_failed => {
-                warn!(%mirror, %error, "the mirror cannot take its turn: truemirror retries");
+                warn!(%mirror, %error, "cannot start mirroring in this direction: truemirror \
+                                        retries");
             }
             Err(error) => debug!(%mirror, %error, "the mirror cannot take its turn yet"),
         }
@@ -208,9 +209,9 @@ impl Turns {
             for topic in stopped.iter().flatten() {
                 warn!(
                     mirror = %pairing.names.mirror, %topic,
-                    "somebody has removed the held configs of the copy at {} while truemirror did \
-                     not run, so clients may use it. truemirror stops the topic and changes \
-                     neither log; truemirror status shows the conflict",
+                    "the config overrides on {} were removed while truemirror was not running, so \
+                     clients may be using the topic. truemirror is stopping it and will not change \
+                     either log; truemirror status shows the conflict",
                     pairing.names.destination
                 );
             }
@@ -237,10 +238,10 @@ impl Turns {
         {
             match link {
                 Link::Unreadable | Link::OtherCluster => {
-                    warn!(%mirror, %reason, "the mirror and its pair do not take turns")
+                    warn!(%mirror, %reason, "the pair cannot change direction automatically")
                 }
                 Link::NeverRan | Link::OneSided | Link::Mutual => {
-                    info!(%mirror, %reason, "the mirror and its pair do not take turns")
+                    info!(%mirror, %reason, "the pair cannot change direction automatically")
                 }
             }
         }
@@ -268,7 +269,7 @@ impl Turns {
                 let reason = pairing.reason(*reason, from_ref(topic));
                 warn!(
                     mirror = %context.mirror, %topic, %reason,
-                    "neither mirror of the pair copies the topic"
+                    "the topic is not being mirrored in either direction"
                 );
             }
         }

@@ -56,29 +56,29 @@ fn the_chart_has_the_table_of_rights() {
 
 const fn work_in_words(when: When) -> &'static str {
     match when {
-        When::Always => "each mirror",
-        When::Markers => "control records, from Kafka 3.8 on",
+        When::Always => "every mirror",
+        When::Markers => "control records, since Kafka 3.8",
         When::OldMarkers => "control records, before Kafka 3.8",
         When::SourceGroupConfigs => {
-            "[group configs](groups-configs-acls.md#group-configs), with Kafka 4 at the source"
+            "[group configs](groups-configs-acls.md#group-configs), with Kafka 4 on the source"
         }
-        When::GroupConfigs => "group configs, with Kafka 4 at both",
+        When::GroupConfigs => "group configs, with Kafka 4 on both",
         When::Acls => {
-            "copied [ACLs](groups-configs-acls.md#acls), `read_only = \"acl\"`, `fence_standby`"
+            "synced [ACLs](groups-configs-acls.md#acls), `read_only = \"acl\"`, `fence_standby`"
         }
         When::Quotas => "[quotas](groups-configs-acls.md#client-quotas)",
         When::CarriedCommits => {
             "[groups](groups-configs-acls.md#groups-that-move-between-two-active-clusters), with a `prefix`"
         }
         When::Pair => "a pair",
-        When::Repair => "`\"recreate\"`, `\"truncate\"`, the way back",
-        When::Rescue => "their [rescue](divergence.md#rescue-topic)",
+        When::Repair => "`\"recreate\"`, `\"truncate\"`, failback",
+        When::Rescue => "[rescue topics](divergence.md#rescue-topic)",
         When::Recreation => "`\"recreate\"`",
         When::Takeover => "a [takeover](#takeover)",
         When::Switch => "`switch`",
         When::Replay => "`replay`",
         When::Drill => "`drill`",
-        When::DrillCommits => "`drill`, if offsets are copied",
+        When::DrillCommits => "`drill`, with offset sync",
     }
 }
 
@@ -91,7 +91,7 @@ const fn resource_in_words(resource: Resource) -> &'static str {
         Resource::ReplayJournal => "topic `__truemirror_replays`",
         Resource::DrillTopics => "topics `truemirror-drill-*`",
         Resource::AllTopics => "all topics",
-        Resource::Groups => "groups whose offsets are copied",
+        Resource::Groups => "synced groups",
         Resource::OwnGroup => "group `group.id` (`truemirror`)",
         Resource::DrillGroups => "groups `truemirror-drill-*`",
         Resource::AllGroups => "all groups",

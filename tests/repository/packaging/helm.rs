@@ -195,7 +195,7 @@ fn pods_restart_only_for_tables_that_a_reload_ignores() {
         printed(template(ONE, &options))
     };
     let before = pods("replicas=1");
-    assert_eq!(pods("mirrors.eu-to-us.topics.include={orders}"), before);
+    assert_eq!(pods("mirrors.east-to-west.topics.include={orders}"), before);
     assert_ne!(pods("destination.client_id=other"), before);
     assert_ne!(pods("config.log.level=debug"), before);
 }
@@ -208,22 +208,25 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
             "destination.bootstrap_servers=null",
             "destination.bootstrap_servers is missing",
         ),
-        ("mirrors.eu-to-us=null", "mirrors is empty"),
+        ("mirrors.east-to-west=null", "mirrors is empty"),
         (
-            "mirrors.eu-to-us.source=null",
-            "mirrors.eu-to-us.source.bootstrap_servers is missing",
+            "mirrors.east-to-west.source=null",
+            "mirrors.east-to-west.source.bootstrap_servers is missing",
         ),
         (
-            "mirrors.eu-to-us.topics=null",
-            "mirrors.eu-to-us.topics.include is missing",
+            "mirrors.east-to-west.topics=null",
+            "mirrors.east-to-west.topics.include is missing",
         ),
         ("replica=2", "replica"),
         ("config.limits.memroy=128MiB", "memroy"),
         ("config.limits.memory=128MiBs", "memory"),
         ("config.group.session_timeout=10", "session_timeout"),
         ("destination.security.protocol=TLS", "protocol"),
-        ("mirrors.eu-to-us.topics.exlude={tmp}", "exlude"),
-        ("site=eu,config.site.eu.mirror.policy.rescu=true", "rescu"),
+        ("mirrors.east-to-west.topics.exlude={tmp}", "exlude"),
+        (
+            "site=east,config.site.east.mirror.policy.rescu=true",
+            "rescu",
+        ),
         ("prometheusRule.enabled=true", "would find no metrics"),
         ("config.mirror.name=a", "config.mirror is not allowed"),
         ("secrets.configuration=a", "choose another name"),
@@ -237,7 +240,7 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
             "has more than 64 characters",
         ),
         (
-            "strimzi.cluster=us,mirrors.eu-to-us.topics.include={a|b}",
+            "strimzi.cluster=west,mirrors.east-to-west.topics.include={a|b}",
             "no ACL can express the topic pattern a|b",
         ),
     ] {
@@ -250,7 +253,8 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
 
 #[test]
 fn a_site_that_takes_over_gets_the_address_of_its_pod() {
-    let with = |bind: &str| format!("site=eu,config.site.eu.destination.takeover.bind={bind}:9096");
+    let with =
+        |bind: &str| format!("site=east,config.site.east.destination.takeover.bind={bind}:9096");
     let brokers = "networkPolicy.brokers[0].ipBlock.cidr=10.0.0.0/8";
     let all = serde_json::to_string(&release(
         ONE,
@@ -261,7 +265,7 @@ fn a_site_that_takes_over_gets_the_address_of_its_pod() {
         "TRUEMIRROR_SITE",
         "status.podIP",
         r#""port":9096"#,
-        "[site.eu.destination.takeover]",
+        "[site.east.destination.takeover]",
     ] {
         assert!(all.contains(words), "{words}: {all}");
     }
@@ -318,8 +322,8 @@ fn assert_same_rights(values: &str, work: &str, side: &str) {
         socket.local_addr().unwrap()
     });
     let mut settings = format!(
-        "{values},strimzi.cluster=k,networkPolicy.enabled=false,destination.name=us,\
-         destination.bootstrap_servers={{{destination}}},mirror.source.name=eu,\
+        "{values},strimzi.cluster=k,networkPolicy.enabled=false,destination.name=west,\
+         destination.bootstrap_servers={{{destination}}},mirror.source.name=east,\
          mirror.source.bootstrap_servers={{{source}}}"
     );
     let mut arguments = vec!["check", "--grants", "--strimzi", "--side", side];
@@ -335,7 +339,7 @@ fn assert_same_rights(values: &str, work: &str, side: &str) {
         arguments.extend(["--for", work]);
     }
 
-    let settings = settings.replace("mirror.", "mirrors.eu-to-us.");
+    let settings = settings.replace("mirror.", "mirrors.east-to-west.");
     let all = resources(ONE, &["--set", &settings]);
     let wanted = serde_saphyr::from_str(&printed(run_with_file(&all, &arguments))).unwrap();
     assert_eq!(
@@ -354,7 +358,7 @@ fn the_user_has_the_rights_that_check_prints() {
 
     for (values, work) in [
         ("replicas=1", ""),
-        ("mirror.topics.prefix=eu.,mirror.quotas.sync=true", ""),
+        ("mirror.topics.prefix=east.,mirror.quotas.sync=true", ""),
         (groups, "drill"),
         (
             "mirror.groups.sync=false,config.group.id=own",
@@ -367,17 +371,17 @@ fn the_user_has_the_rights_that_check_prints() {
         assert_same_rights(values, work, "source");
         assert_same_rights(values, work, "destination");
     }
-    let own_keys = "config.site.eu.state.topic=state";
-    assert_same_rights(own_keys, "", "eu");
+    let own_keys = "config.site.east.state.topic=state";
+    assert_same_rights(own_keys, "", "east");
     for values in [groups, takeover] {
-        assert_same_rights(values, "", "eu");
-        assert_same_rights(values, "", "us");
+        assert_same_rights(values, "", "east");
+        assert_same_rights(values, "", "west");
     }
 }
 
 #[test]
 fn each_site_of_the_pair_has_its_direction_and_its_files() {
-    for (site, mirror) in [("us", "eu-to-us"), ("eu", "us-to-eu")] {
+    for (site, mirror) in [("west", "east-to-west"), ("east", "west-to-east")] {
         let own_values = format!("deploy/helm/examples/pair-{site}.yaml");
         let all = resources(PAIR, &["--values", &own_values]);
         let config = Config::parse("f", file_of(&all), Some(site)).unwrap();

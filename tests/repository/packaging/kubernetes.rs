@@ -159,7 +159,7 @@ fn each_process_stands_beside_the_broker_whose_id_it_has() {
         let id = variable["value"].as_str().unwrap();
         let broker = json!({
             "matchExpressions": [
-                {"key": "strimzi.io/pod-name", "operator": "In", "values": [format!("us-broker-{id}")]}
+                {"key": "strimzi.io/pod-name", "operator": "In", "values": [format!("west-broker-{id}")]}
             ]
         });
         assert_eq!(term["labelSelector"], broker);

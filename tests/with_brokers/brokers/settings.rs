@@ -89,7 +89,7 @@ mod long {
 
         let mut daemon = start(source, destination, &[&topic]);
         let has_asked = |status: &_| {
-            reason(status, &topic, 0).contains("gives no batch")
+            reason(status, &topic, 0).contains("returns no batch")
                 || partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 0)
         };
         daemon

@@ -45,8 +45,8 @@ security = {{ {login}, password_file = {password:?} }}
 
     let dead = format!("127.0.0.1:{}", free_port());
     let refusal = format!(
-        "eu answers at {eu}, but refused the SCRAM-SHA-512 login of \"mirror\": if it has this \
-         user, correct the password in {}\n",
+        "eu is reachable at {eu}, but rejected the SCRAM-SHA-512 credentials of \"mirror\": if \
+         this user exists, correct the password in {}\n",
         wrong.display()
     );
     for (address, cause) in [(&eu, &*refusal), (&dead, "cannot reach eu: cannot connect")] {

@@ -50,10 +50,10 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
     let (file, printed) = import(directory.path(), &properties).await;
     for wanted in [
         "mirror eu-to-us, 3 topics\n",
-        "tasks.max: truemirror needs no Kafka Connect\n",
-        &format!("  can be continued: {equal}\n"),
-        &format!("  {shifted} cannot be continued: "),
-        &format!("their names differ from those at eu: eu.{renamed}."),
+        "tasks.max: truemirror does not use Kafka Connect\n",
+        &format!("  can be reused: {equal}\n"),
+        &format!("  {shifted} cannot be reused: "),
+        &format!("their names differ from those on eu: eu.{renamed}."),
     ] {
         assert!(printed.contains(wanted), "{wanted}: {printed}");
     }
@@ -87,7 +87,7 @@ async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
 
     let (_, way_back) = offline("plan", &file, &["--site", "eu"]).await;
     assert!(
-        way_back.contains("at eu, for the copy from us") && !way_back.contains(&old_copy),
+        way_back.contains("on eu, for mirroring from us") && !way_back.contains(&old_copy),
         "{way_back}"
     );
 
@@ -96,7 +96,7 @@ async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
     std::fs::write(&file, fill_in(&text, r"'eu\..*'", "'other'")).unwrap();
     let (_, printed) = offline("check", &file, &[]).await;
     assert!(
-        printed.contains(&format!("would copy them back: {old_copy}")),
+        printed.contains(&format!("would mirror them back: {old_copy}")),
         "{printed}"
     );
 }
@@ -276,7 +276,7 @@ mod long {
         let begin = Instant::now();
         let (file, printed) = import(directory, &properties).await;
         assert!(
-            printed.contains("User:mirror lacks the right Describe"),
+            printed.contains("User:mirror is not allowed to describe"),
             "{printed}"
         );
         let grant = "--grants --side eu --admin-config eu-admin.properties | sh -e\n";

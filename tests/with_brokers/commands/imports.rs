@@ -70,12 +70,12 @@ mod long {
             (
                 "old-exclude-key.properties",
                 "",
-                &["MirrorMaker 4 ignores it", "does not: app-internal\n"],
+                &["MirrorMaker 4 ignores it", "will not: app-internal\n"],
             ),
             (
                 "comment-after-exclude.properties",
                 "",
-                &["must stay in eu\" can match no topic"],
+                &["must stay in eu\" cannot match any topic"],
             ),
             (
                 "connector.json",
@@ -104,7 +104,7 @@ mod long {
             (
                 "client-jaas-file.properties",
                 &source,
-                &["reads no JAAS file"],
+                &["does not read separate JAAS files"],
             ),
         ];
         for (number, (name, more, wanted)) in cases.into_iter().enumerate() {

@@ -124,7 +124,7 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
         ("--source-security ca_file=FILE", &[&*ca][..]),
         ("--source-security cert_file=FILE", &[&cert, &key]),
         (
-            "the destination asks for a login; try --destination-security username=NAME",
+            "the destination requires authentication; try --destination-security username=NAME",
             &[],
         ),
     ] {
@@ -215,28 +215,28 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
         ("Name of the active cluster", "a b"),
         ("allowed: 1 to 249", "eu"),
         ("Name of the standby", "eu"),
-        ("type another name", "us"),
-        ("switch back later", "no"),
+        ("enter a different name", "us"),
+        ("able to fail back", "no"),
         ("Brokers of eu", "127.0.0.1"),
         ("is not host:port", &secure.source.bootstrap()),
         ("A client.properties for eu", ""),
-        ("authority of the certificates of eu", "/no/such/file"),
+        ("CA certificate file for eu", "/no/such/file"),
         // A file without a certificate, and the certificate of somebody else.
         ("No such file", &path(&us.key_file)),
-        ("authority of the certificates of eu", &path(&us.cert_file)),
-        ("not trusted here", &path(&secure.authority.ca_file())),
-        ("our certificate (PEM)", &path(&us.cert_file)),
-        ("its key (PEM)", &path(&us.key_file)),
+        ("CA certificate file for eu", &path(&us.cert_file)),
+        ("untrusted CA", &path(&secure.authority.ca_file())),
+        ("Client certificate file (PEM)", &path(&us.cert_file)),
+        ("Private key file (PEM)", &path(&us.key_file)),
         ("Brokers of us", &login.destination.bootstrap()),
         ("A client.properties for us", ""),
         ("SASL mechanism", "scram"),
         ("type one of the three names", "plain"),
-        ("User at us [truemirror]", "mirror"),
+        ("Username on us [truemirror]", "mirror"),
         ("Password", "wrong"),
         // User and password stay.
         ("does not offer PLAIN", ""),
         ("correct the password", ""),
-        ("User at us [mirror]", ""),
+        ("Username on us [mirror]", ""),
         ("Password", PASSWORD),
         ("Topics to mirror", &topic),
         ("Controllers of us", ""),
@@ -244,7 +244,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     ];
     let seen = typed(&file, &answers).await;
     assert!(!seen.contains(PASSWORD), "{seen}");
-    assert!(seen.contains("login of \"mirror\": if"), "{seen}");
+    assert!(seen.contains("credentials of \"mirror\": if"), "{seen}");
     let config = Config::load(&file, None).unwrap();
     assert_eq!(config.mirrors[0].name, "eu-to-us");
     let stored = directory.path().join("truemirror.us-password");

@@ -51,12 +51,12 @@ async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
         2
     );
     for decision in [
-        "only the standby eu has some records",
-        "only the standby us has some records",
-        "DELETES their topic",
+        "records exist only on the standby eu",
+        "records exist only on the standby us",
+        "DELETES the topic",
         "There is no write fence",
-        "ACLs are not copied",
-        "a new topic at eu is not copied",
+        "ACLs are not synced",
+        "a new topic on eu is not mirrored",
     ] {
         assert!(written.contains(decision), "{decision}: {written}");
         assert!(
@@ -73,8 +73,8 @@ async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
         &format!("truemirror run --config '{file}' --site us\n"),
         &format!("truemirror run --config '{file}' --site eu\n"),
         &format!("truemirror status --config '{file}'\n"),
-        "at us, from its own host: http://127.0.0.1:9495/\n",
-        "at eu, from its own host: http://127.0.0.1:9497/\n",
+        "at us, reachable from its own host: http://127.0.0.1:9495/\n",
+        "at eu, reachable from its own host: http://127.0.0.1:9497/\n",
     ] {
         rest = rest.split_once(line).expect(&run.printed).1;
     }
@@ -121,7 +121,12 @@ async fn controllers_that_cannot_work_are_refused_with_the_cause() {
     let bind = format!("bind={closed}");
     for (controllers, keys, code, wanted) in [
         (us.bootstrap(), vec![&*bind], 1, "is a broker"),
-        (eu.controller(), vec![&bind], 1, "another cluster than us"),
+        (
+            eu.controller(),
+            vec![&bind],
+            1,
+            "is a controller, but not of us",
+        ),
         (
             us.controller(),
             vec![],
@@ -129,13 +134,13 @@ async fn controllers_that_cannot_work_are_refused_with_the_cause() {
             "add --destination-takeover bind=IP:PORT",
         ),
         (us.controller(), vec!["broker_id=1"], 2, "has the id 1"),
-        (us.controller(), vec![&bind, "port=1"], 1, "unknown key"),
+        (us.controller(), vec![&bind, "port=1"], 1, "unknown setting"),
         (closed.clone(), vec![&bind], 1, "security.protocol=PROTOCOL"),
         (
             closed.clone(),
             vec![&bind, "security.protocol=PLAINTEXT"],
             0,
-            "WARNING: this host does not reach the controllers of us",
+            "WARNING: this host cannot reach the controllers of us",
         ),
     ] {
         let mut line = format!("--pair eu,us --destination-controllers {controllers}");
@@ -159,12 +164,12 @@ async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
         ("a migration or a standby", ""),
         ("Name of the active cluster", "eu"),
         ("Name of the standby", "us"),
-        ("switch back later", ""),
+        ("able to fail back", ""),
         ("Brokers of eu", &eu.bootstrap()),
         ("Brokers of us", &us.bootstrap()),
         ("Topics to mirror", "init-none"),
         ("Controllers of eu", &us.controller()),
-        ("another cluster than eu", &eu.controller()),
+        ("is a controller, but not of eu", &eu.controller()),
         ("Host of truemirror at eu", "0.0.0.0:9095"),
         (
             "cannot connect to 0.0.0.0",
@@ -174,7 +179,10 @@ async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
         ("Run truemirror check now?", "no"),
     ];
     let seen = typed(&file, &answers).await;
-    assert!(seen.contains("CUTS") && seen.contains("DELETES"), "{seen}");
+    assert!(
+        seen.contains("TRUNCATES") && seen.contains("DELETES"),
+        "{seen}"
+    );
 
     for (site, policy, method) in [
         ("eu", OnDivergence::Truncate, Method::Takeover),

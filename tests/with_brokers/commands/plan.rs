@@ -161,7 +161,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
         .find(|row| row["name"] == format!("{new} retention.ms"));
     assert_eq!(
         restored.unwrap()["remark"],
-        "set back to 1000000 at a switch or failover"
+        "restored to 1000000 on switch or failover"
     );
     let widened = plan.of(&there);
     for wanted in [
@@ -195,7 +195,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
         .lines()
         .filter(|line| line.len() - line.trim_start().len() == 2);
     assert_eq!(rows.count(), plan.rows().len(), "{shown}");
-    let changes = format!("changes: {}, refused or unknown: 1", plan.json["changes"]);
+    let changes = format!("changes: {}, blocked or unknown: 1", plan.json["changes"]);
     assert_eq!(plan.table.lines().last(), Some(&*changes), "{shown}");
     // Nothing of it was done.
     for topic in [&new, &state_topic(&topics)] {
@@ -285,7 +285,7 @@ async fn what_run_has_done_is_not_planned_again() {
         stopped
             .json
             .to_string()
-            .contains("STOPPED, until truemirror start"),
+            .contains("STOPPED until you run truemirror start"),
         "{}",
         stopped.table
     );

@@ -223,7 +223,7 @@ async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
             count(status, "MIRRORING") == all
         })
         .await;
-    let waited = daemon.log_lines_with(&["INFO", "topic waits", "controller_mutation_rate"]);
+    let waited = daemon.log_lines_with(&["INFO", "topic is waiting", "controller_mutation_rate"]);
     assert!(!waited.is_empty(), "the quota was never in the way");
     assert_eq!(daemon.warnings(), Vec::<String>::new());
     set_quota(destination, of, "controller_mutation_rate", None).await;

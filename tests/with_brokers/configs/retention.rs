@@ -28,7 +28,7 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     daemon
-        .wait_logged(&["topic has its own configs again", &topic])
+        .wait_logged(&["original topic configs restored", &topic])
         .await;
     wait_config(destination, &topic, "retention.ms", "-1").await;
     let default = [("log.retention.ms", None)];

@@ -84,7 +84,10 @@ mod long {
         ];
         offline("init", &written, &clusters).await;
         let (_, checked) = check(&written, &[]).await;
-        assert!(checked.contains("these copies are tiered"), "{checked}");
+        assert!(
+            checked.contains("these mirrored topics are tiered"),
+            "{checked}"
+        );
 
         let (mut forth, mut back) = start_pair(a, b, &[topic], RECREATE).await;
         arrives(a, b, &[topic]).await;

@@ -672,7 +672,9 @@ async fn check_says_what_makes_a_topic_unfit_for_states_and_a_session_too_long()
     for part in [
         &format!("{unfit} has 2 partitions, state.partitions is 3"),
         "set state.partitions = 2",
-        &format!("{unfit} has cleanup.policy=delete, the state topic needs cleanup.policy=compact"),
+        &format!(
+            "{unfit} has cleanup.policy=delete, but the state topic needs cleanup.policy=compact"
+        ),
         &format!("--entity-name {unfit} --add-config cleanup.policy=compact"),
         "31m; broker 1 allows 500ms to 30m",
         "change group.session_timeout, or group.max.session.timeout.ms on all brokers",
@@ -696,7 +698,7 @@ async fn check_says_which_addresses_were_tried_and_what_came() {
         &format!("cannot reach the destination: cannot connect to 127.0.0.1 ({closed})"),
         "Connection refused",
         &format!("{} accepts connections, but", silent.0),
-        "does not answer as a Kafka broker",
+        "does not respond to Kafka requests",
         "cannot resolve no-such-host.invalid",
         "3 FAIL",
         "source brokers",
@@ -731,7 +733,7 @@ async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up()
     };
     has("partitions", "FAIL", &format!("{wide}: "));
     has("partitions", "FAIL", "has 5 partitions");
-    has("replication factor", "FAIL", "configured is 3");
+    has("replication factor", "FAIL", "configured as 3");
     assert!(
         rows.iter().all(|row| row["check"] != "topic creation"),
         "one cause has one row: {text}"
@@ -869,11 +871,11 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
         ),
         "DescribeGroups of truemirror was refused: GROUP_AUTHORIZATION_FAILED",
         &format!("{grant} --operation Read --group truemirror"),
-        "cannot see the right to write control records",
-        "cannot mirror topics with transactions, compacted topics and gaps",
+        "cannot verify the permission to write control records",
+        "cannot mirror transactional topics, compacted topics or gaps",
         "fenced=false",
         &format!("{grant} --operation Alter --cluster (brokers before Kafka 3.8: ClusterAction)"),
-        "source: the cluster has no authorizer, truemirror copies no ACLs",
+        "source: the cluster has no authorizer, so ACLs are not synced",
         "destination: DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED",
     ] {
         assert!(text.contains(part), "{part} in\n{text}");

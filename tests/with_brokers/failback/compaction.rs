@@ -61,9 +61,7 @@ async fn holes_stay_no_difference(old: &KafkaCluster, new: &KafkaCluster, cleane
 
     old.alter_config(&configs, &[("cleanup.policy", Some("delete"))])
         .await;
-    forth
-        .wait_logged(&["topic is not compacted any more"])
-        .await;
+    forth.wait_logged(&["topic is no longer compacted"]).await;
     restart(&mut forth).await;
     copy_version(old, new, &topic).await;
     assert_verified(&forth).await;

@@ -61,7 +61,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     done(&mut daemon, &stop).await;
     let words = format!("truemirror start --mirror {other} --topics {topic}");
     daemon
-        .wait_logged(&["topic has its own configs again", &topic])
+        .wait_logged(&["original topic configs restored", &topic])
         .await;
     let end = end_of(destination, &topic).await;
     produce(destination, &topic, 0, &records(2, 7)).await;
@@ -98,7 +98,7 @@ async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
         (
             "recreate",
             "recreate",
-            "run deletes the topic with all its partitions",
+            "will delete the topic with all its partitions",
         ),
         ("fail", "refused", "do not delete the destination topic"),
     ] {

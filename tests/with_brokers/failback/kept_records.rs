@@ -147,7 +147,7 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
 
     // The new record has an offset that the failover had covered.
     produce(pair.a, &pair.topic, 0, &records(3, 1)).await;
-    wait_status(&mut pair.back, "permit the repair:").await;
+    wait_status(&mut pair.back, "approve the repair:").await;
     assert_eq!(ids(pair.a, &pair.topic).await, repaired);
     assert_eq!(end_of(pair.a, &pair.topic).await, 21);
 
@@ -157,7 +157,7 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
     )
     .await;
     assert!(
-        shown.contains("only at the destination: 1 record,"),
+        shown.contains("only on the destination: 1 record,"),
         "{shown}"
     );
     wait_in(&mut pair.back, &pair.topic, 0, "MIRRORING").await;

@@ -95,7 +95,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
     });
     back.start_again();
     for daemon in [&mut forth, &mut back] {
-        let status = wait_status(daemon, "at most 3 records are only there").await;
+        let status = wait_status(daemon, "at most 3 records exist only on this cluster").await;
         assert!(
             status.contains("CONFLICT") && status.contains("failover at 2"),
             "{status}"
@@ -104,12 +104,12 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
     refused(
         &mut forth,
         &["switch", "--mirror", "test", "--all", "--yes"],
-        "both clusters have taken over",
+        "both clusters became active",
     )
     .await;
     let repeated = done(&mut forth, &fail_over("test")).await;
     assert!(
-        repeated.contains("left at the source: at least 3 records"),
+        repeated.contains("Left behind on the source: at least 3 records"),
         "{repeated}"
     );
     wait_status(&mut back, "[conflict]").await;
@@ -121,7 +121,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
     )
     .await;
     assert!(
-        chosen.contains("only at the destination: 2 records"),
+        chosen.contains("only on the destination: 2 records"),
         "{chosen}"
     );
     wait_in(&mut forth, &topic, 0, "MIRRORING").await;
@@ -144,7 +144,7 @@ async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
     let original = ids(a, &empty).await;
 
     produce(b, &empty, 0, &records(2, 1)).await;
-    wait_status(&mut forth, "permit the repair:").await;
+    wait_status(&mut forth, "approve the repair:").await;
     done(
         &mut forth,
         &["recover", "--mirror", "test", "--topics", &empty],

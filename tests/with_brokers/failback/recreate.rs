@@ -34,7 +34,7 @@ const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
 const DELETE_TOPICS: i16 = 20;
 
 /// Text of the single log line that announces a deletion.
-const ANNOUNCED: &str = "copies the topic again from the beginning";
+const ANNOUNCED: &str = "mirroring it again from scratch";
 
 fn start_recreating(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) -> Daemon {
     Daemon::start(&config(
@@ -421,7 +421,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     produce(source, &topic, 1, &records(2, 10)).await;
     let words = [
         "another writer",
-        "partition 0 of the source starts at offset 50",
+        "source partition 0 starts at offset 50",
         "prefix_limit",
     ];
     wait_failed(&mut daemon, &topic, 1, &words).await;

@@ -105,7 +105,7 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     assert_eq!(code, Some(1), "{printed}");
     for words in [
         "could not recreate",
-        "run removes none of 3 records",
+        "none of its 3 records will be removed",
         &grants_create,
         &prefix,
     ] {
@@ -172,8 +172,8 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
 
     let shown = done(&mut daemon, &command("start", &["--dry-run"])).await;
     for words in [
-        "would DELETE the topic at the destination with 27 records",
-        "only at the destination: 7 records, saved",
+        "would DELETE the topic on the destination (27 records)",
+        "only on the destination: 7 records, saved",
     ] {
         assert!(shown.contains(words), "{words} in {shown}");
     }
@@ -194,13 +194,13 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
         "-c",
         TYPIST,
         &line.join("\x1f"),
-        "Type yes to remove these records at the destination: ",
+        "Type yes to remove these records from the destination: ",
         "no",
     ]);
     let asked = tokio::task::spawn_blocking(move || typist.output().unwrap());
     let asked = text(&asked.await.unwrap().stdout);
     for words in [
-        "will DELETE the topic at the destination with 27 records",
+        "will DELETE the topic on the destination (27 records)",
         "nothing was changed",
     ] {
         assert!(asked.contains(words), "{words} in {asked}");
@@ -210,7 +210,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
     // A script has no terminal.
     let shown = done(&mut daemon, &command("start", &[])).await;
     assert!(
-        shown.contains("will DELETE the topic at the destination with 27 records"),
+        shown.contains("will DELETE the topic on the destination (27 records)"),
         "{shown}"
     );
     wait_mirrored(&mut daemon, &topic, 0).await;
@@ -221,7 +221,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
     produce(destination, &topic, 0, &records(3, 2)).await;
     let shown = done(&mut daemon, &command("resume", &["--dry-run"])).await;
     assert!(
-        shown.contains("would DELETE the topic at the destination with 22 records"),
+        shown.contains("would DELETE the topic on the destination (22 records)"),
         "{shown}"
     );
     // A new deployment knows nothing of the pause.

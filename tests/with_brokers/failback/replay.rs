@@ -188,7 +188,7 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     assert!(status.contains(&advice), "{status}");
     assert_eq!(status.matches("truemirror replay").count(), 2, "{status}");
     assert!(status.contains("despite its name"), "{status}");
-    assert!(status.contains("do not send them again"), "{status}");
+    assert!(status.contains("do not replay them"), "{status}");
 
     let (code, printed) = offline("replay", &file, &["--all"]).await;
     assert_eq!(code, Some(2), "{printed}");
@@ -216,7 +216,6 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
         "sent 47 records",
         "internal records of Kafka Streams",
         "read_committed",
-        "schema id",
         &format!("--delete --topic '{}'", rescue_topic.replace('.', "[.]")),
     ] {
         assert!(printed.contains(words), "{words} in {printed}");
@@ -306,7 +305,7 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
     let last = start_replay(&file, &all_topics);
     let (overtaken, rows) = tokio::join!(overtaken.wait_with_output(), rows_of(last, 0));
     let overtaken = overtaken.unwrap();
-    let is_fenced = text(&overtaken.stdout).contains("unless another replay runs");
+    let is_fenced = text(&overtaken.stdout).contains("unless another replay is running");
     assert!(is_fenced || overtaken.status.success(), "{overtaken:?}");
 
     assert_eq!(rows[1]["result"], "replayed", "{rows:#?}");
@@ -362,7 +361,7 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     producer.produce(&topic, 0, &values("undecided")).await;
     set_config(active, &topic, "delete.retention.ms", "1").await;
     let rows = replay(&file, &["--all", "--yes"], 1).await;
-    assert_fails_with(&rows[0], "producers write to it");
+    assert_fails_with(&rows[0], "producers are writing to it");
     assert_fails_with(&rows[0], "tombstones may have expired");
     producer.abort().await;
     set_config(active, &topic, "delete.retention.ms", "86400000").await;
@@ -384,7 +383,13 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
 
     // The key is named while the commit that ends the task cannot pass.
     let mut errors = BufReader::new(racing.stderr.as_mut().unwrap()).lines();
-    while !errors.next_line().await.unwrap().unwrap().contains("RACED") {}
+    while !errors
+        .next_line()
+        .await
+        .unwrap()
+        .unwrap()
+        .contains("CONCURRENT WRITE")
+    {}
     active.proxy().clear();
 
     let row = rows_of(racing, 4).await.remove(0);
@@ -594,7 +599,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
             old.proxy().clear();
 
             let row = rows_of(overtaken, 1).await.remove(0);
-            assert_fails_with(&row, "is not the active one any more");
+            assert_fails_with(&row, "is no longer active");
             assert_eq!(row["sent"], sent);
 
             // Records that went to the old cluster are late records, which fail the next call.

@@ -91,7 +91,7 @@ async fn output_that_was_computed_again_gets_no_advice_to_replay() {
         &[records(2, 3), records(1, 30)].concat(),
     )
     .await;
-    let status = rescue.wait_for_status("do not send them again").await;
+    let status = rescue.wait_for_status("do not replay them").await;
     assert!(!status.contains("truemirror replay"), "{status}");
 
     let (_, preview) = offline(
@@ -155,7 +155,7 @@ mod long {
         }
 
         active.delete_topic("__truemirror_replays").await;
-        complete.wait_for_status("Nothing to do").await;
+        complete.wait_for_status("No action needed").await;
         partial.wait_for_status("compare them").await;
         assert_eq!(complete.replay(&ALL, 0).await["result"], "replayed");
         assert_eq!(partial.replay(&ALL, 1).await["result"], "left-out");

@@ -112,7 +112,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
         .collect();
     assert_eq!(counted, [42, 7, 0]);
     assert!(
-        printed.contains("has a transaction open from offset 50, 3 records"),
+        printed.contains("has an open transaction starting at offset 50, 3 records"),
         "{printed}"
     );
     assert!(

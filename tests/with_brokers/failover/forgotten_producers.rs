@@ -21,7 +21,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     daemon
-        .wait_logged(&["watches the source of stopped topics"])
+        .wait_logged(&["watching the source of stopped topics"])
         .await;
 
     // The baseline outlives the process. The marker is no record.
@@ -30,7 +30,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
     forgotten.produce(&topic, 0, &records(2, 3)).await;
     forgotten.commit().await;
     daemon.start_again();
-    let message = "the source got 3 records after the stop, from producer id";
+    let message = "the source received 3 records after the stop, from producer id";
     let name = format!("(transactional.id \"{topic}\")");
     daemon
         .wait_logged(&["WARN", message, "transactional.id"])
@@ -39,7 +39,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
         .wait_metric(METRIC, &[("topic", &topic), ("producer", &topic)], 3.0)
         .await;
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
-    let message = "the source got 3 records after the switch or failover, from producer id";
+    let message = "the source received 3 records after the switch or failover, from producer id";
     assert!(shown.contains(message) && shown.contains(&name), "{shown}");
     let writes = &described(&mut daemon).await[0]["writesAfterStop"];
     assert_eq!(writes["records"], 3);
@@ -48,7 +48,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
     assert_eq!(status["mirrors"][0]["writes_after_stop"][0]["records"], 3);
 
     let printed = done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
-    let words = "writes after the stop acknowledged\nmirror test: 1 topic acknowledged";
+    let words = "late writes to the source acknowledged\nmirror test: 1 topic acknowledged";
     assert!(printed.contains(words), "{printed}");
     poll_until("the alarm ends", async || {
         let metrics = daemon.metrics().await?;

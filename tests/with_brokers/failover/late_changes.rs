@@ -80,7 +80,7 @@ async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() 
         produce(cluster, &new, 0, &records(count, 4)).await;
     }
     daemon
-        .wait_logged(&["WARN", "leaves it to the clients", &new])
+        .wait_logged(&["WARN", "It stays writable on the destination", &new])
         .await;
     assert_eq!(all_ends(destination, &new).await, [(0, 4)].into());
     done(
@@ -112,7 +112,7 @@ async fn after_a_failover_a_new_topic_of_the_source_waits_for_a_start() {
     source.create_topic(&new, 1, 1, &[]).await;
     produce(source, &new, 0, &records(1, 4)).await;
     daemon
-        .wait_logged(&["WARN", "does not copy this new topic", &new])
+        .wait_logged(&["WARN", "this new source topic is not mirrored", &new])
         .await;
     done(
         &mut daemon,
@@ -135,13 +135,13 @@ async fn the_forecast_counts_records_that_differ_below_equal_ends() {
     produce(source, &topic, 0, &records(2, 3)).await;
     produce(destination, &topic, 0, &records(3, 3)).await;
     let printed = forecast_of(&mut daemon, 3).await;
-    let line = "is PAUSED: a failover loses the missing records (3)";
+    let line = "is PAUSED: a failover loses the unmirrored records (3)";
     assert!(printed.contains(line), "{printed}");
 
     done(&mut daemon, &["resume", "--mirror", "test", "--all"]).await;
     wait_in(&mut daemon, &topic, 0, "FAILED").await;
     let printed = forecast_of(&mut daemon, 3).await;
-    let line = "-0 is FAILED: a failover loses the missing records (3)";
+    let line = "-0 is FAILED: a failover loses the unmirrored records (3)";
     assert!(printed.contains(line), "{printed}");
 }
 

@@ -33,7 +33,7 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
     let mut daemon = start(source, destination, &[&topic]);
     daemon
         .wait_until("it is said what the source does not give", |status| {
-            reason(status, &topic, 0).contains("gives no batch from offset 0 on")
+            reason(status, &topic, 0).contains("returns no batch at offset 0")
         })
         .await;
     source.proxy().clear();

@@ -135,7 +135,10 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
     .await;
     poll_until("the shortfall is acknowledged", async || {
         let shown = status(&mut daemon).await;
-        shown.contains("Nothing to do").then_some(()).ok_or(shown)
+        shown
+            .contains("No action needed")
+            .then_some(())
+            .ok_or(shown)
     })
     .await;
 }
@@ -208,10 +211,10 @@ async fn a_stop_names_positions_outside_kafka_by_groups_and_transactional_ids() 
     let arguments = [
         "stop", "--mirror", "test", "--topics", &topic, "--yes", "--wait",
     ];
-    let end = format!("The copies end at: {topic}-0 offset 5");
+    let end = format!("The mirrored partitions end at: {topic}-0 offset 5");
     poll_until("the stop has seen both signs", async || {
         let said = text(&operate(&mut daemon, &arguments).await.stderr);
-        let parts = ["(seen: group ", "(seen: transactional.id ", &end];
+        let parts = ["(detected: group ", "(detected: transactional.id ", &end];
         let has_all = parts.iter().all(|part| said.contains(part));
         has_all.then_some(()).ok_or(said)
     })

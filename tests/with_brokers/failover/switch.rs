@@ -35,7 +35,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
 
     let printed = done(&mut daemon, &SWITCH).await;
     for words in [
-        "copy the last commits",
+        "sync consumer offsets",
         "2 topics switched",
         "Start the clients",
         &format!("bootstrap.servers={to}\n"),
@@ -47,7 +47,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
     arrives(source, destination, &[&old, &new]).await;
     produce(destination, &new, 0, &records(4, 1)).await;
     let again = done(&mut daemon, &SWITCH).await;
-    assert!(again.contains("active already for 2 topics"), "{again}");
+    assert!(again.contains("already active for 2 topics"), "{again}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,15 +71,15 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
 
     let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
     for words in [
-        format!("records still arrive in {topic}"),
-        format!("group {group} has members at the source: {topic}"),
+        format!("producers are still writing to {topic}"),
+        format!("group {group} has active members on the source: {topic}"),
         "ready to switch".to_owned(),
     ] {
         assert!(printed.contains(&words), "{printed}");
     }
 
     let hurried = [&SWITCH[..], &["--timeout", "2s"]].concat();
-    refused(&mut daemon, &hurried, "Mirroring goes on").await;
+    refused(&mut daemon, &hurried, "Mirroring continues").await;
     load.stop().await;
     produce(source, &topic, 0, &records(2, 5)).await;
     arrives(source, destination, &[&topic]).await;
@@ -110,7 +110,7 @@ async fn a_switch_waits_for_a_group_that_has_members_at_the_destination_and_is_b
         commit(source, group, &[(topic.as_str(), 0, 4)], "").await;
     }
 
-    let reason = format!("group {stale} has members at the destination");
+    let reason = format!("group {stale} has active members on the destination");
     let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
     assert!(printed.contains(&reason), "{printed}");
     let hurried = [&SWITCH[..], &["--timeout", "15s"]].concat();
@@ -180,7 +180,7 @@ async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
         .unwrap();
     poll_until("the switch waits for the producer", async || {
         let shown = done(&mut daemon, &["describe"]).await;
-        let waits = shown.contains("the source still gets records");
+        let waits = shown.contains("the source is still receiving records");
         waits.then_some(()).ok_or(shown)
     })
     .await;
@@ -188,6 +188,6 @@ async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
     restart(&mut daemon).await;
     load.stop().await;
     daemon
-        .wait_logged(&["[mirror.groups] leaves out", &group])
+        .wait_logged(&["[mirror.groups] excludes", &group])
         .await;
 }

@@ -34,7 +34,7 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
     .await;
     let said = text(&stopped.stderr);
     assert!(
-        stopped.status.success() && said.contains("WARNING: the source does not answer"),
+        stopped.status.success() && said.contains("WARNING: do not wipe the disks of the source"),
         "{said}"
     );
     daemon.kill();
@@ -64,8 +64,8 @@ async fn a_switch_names_a_gap_and_a_group_that_is_not_copied() {
     for flag in ["--dry-run", "--yes"] {
         let printed = done(&mut daemon, &["switch", "--mirror", "test", "--all", flag]).await;
         for warning in [
-            format!("WARNING: [mirror.groups] leaves out {topic}"),
-            format!("WARNING: {topic}-0: the source removed records"),
+            format!("WARNING: [mirror.groups] excludes {topic}"),
+            format!("WARNING: {topic}-0: the source deleted records"),
         ] {
             assert!(printed.contains(&warning), "{printed}");
         }

@@ -259,7 +259,7 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
     assert_eq!(offset(destination, &group, &one, 0).await, Some(60));
     assert_eq!(offset(destination, &group, &two, 0).await, None);
     poll_until("the topic is given back", async || {
-        let said = daemon.log_lines_with(&["topic has its own configs again", &one]);
+        let said = daemon.log_lines_with(&["original topic configs restored", &one]);
         said.into_iter()
             .next()
             .ok_or_else(|| "no such line".to_owned())
@@ -359,7 +359,7 @@ async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
     let mut daemon = start(old, new, &[&topic], &topic);
     arrives(old, new, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
-    (daemon.wait_logged(&["topic has its own configs again", &topic])).await;
+    (daemon.wait_logged(&["original topic configs restored", &topic])).await;
     drop(daemon);
     produce(new, &topic, 0, &records(2, 100)).await;
     for (group, offset) in [(reset, 20), (further, 170)] {
@@ -616,7 +616,7 @@ mod long {
         ));
 
         daemon
-            .wait_logged(&["WARN", "another value of this group config"])
+            .wait_logged(&["WARN", "a different value for this group config"])
             .await;
         wait_rounds(&mut daemon, "quotas", 6).await;
         wait_configs(hub, "g", &["share.auto.offset.reset=earliest"]).await;
@@ -685,7 +685,7 @@ mod long {
             wait_configs(passive, "app", &["streams.num.standby.replicas=1"]).await;
             for topic in topics {
                 stop_and_time(&mut daemon, topic, 1).await;
-                (daemon.wait_logged(&["topic has its own configs again", topic])).await;
+                (daemon.wait_logged(&["original topic configs restored", topic])).await;
             }
         }
         produce(&a, "in", 0, &input).await;

@@ -162,7 +162,10 @@ async fn no_commit_is_carried_past_the_records_that_a_late_start_left_out() {
     let group = sites.group("reader");
 
     sites.read_copy(&group, 100).await;
-    sites.at_b.wait_logged(&["WARN", "began late"]).await;
+    sites
+        .at_b
+        .wait_logged(&["WARN", "is missing its oldest records"])
+        .await;
     sites.wait_round(b).await;
     assert_eq!(offset(b, &group, &sites.topic, 0).await, None);
 }
@@ -261,7 +264,7 @@ async fn a_recreation_keeps_the_place_of_every_group_across_a_kill() {
     std::fs::write(saved.path(), &file).unwrap();
     let (_, checked) = check(saved.path(), &["--json"]).await;
     for (group, .., wanted) in &groups {
-        let place = format!("goes on at offset {wanted} of {topic}-0");
+        let place = format!("resumes at offset {wanted} of {topic}-0");
         let row = rows.iter().find(|row| row["name"] == **group);
         let remark = row.and_then(|row| row["remark"].as_str());
         assert!(

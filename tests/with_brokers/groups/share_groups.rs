@@ -40,7 +40,9 @@ async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
     arrives(source, destination, &topics).await;
     // No batch is joined before the first search for share groups ends. So a second backlog follows
     // it.
-    daemon.wait_logged(&["a share group reads", shared]).await;
+    daemon
+        .wait_logged(&["a share group consumes", shared])
+        .await;
     let before = batch_count(destination, other).await[0];
     signal(daemon.pid().unwrap(), "STOP");
     for topic in topics {

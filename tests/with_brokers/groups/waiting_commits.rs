@@ -148,8 +148,11 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
 
     restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
-    assert!(said.contains("the source does not answer"), "{said}");
-    assert!(!said.contains("can skip work"), "{said}");
+    assert!(
+        said.contains("do not wipe the disks of the source"),
+        "{said}"
+    );
+    assert!(!said.contains("may skip work"), "{said}");
     assert_eq!(billing.copied_commit().await, Some(15));
     assert_eq!(billing.start_of_copy().await, 0);
 }
@@ -173,7 +176,7 @@ async fn a_topic_that_is_behind_for_too_long_is_named_until_it_has_caught_up() {
     billing.await_commit(30).await;
     restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
-    let warning = format!("results are missing from topic {invoices}");
+    let warning = format!("output is missing from topic {invoices}");
     assert!(said.contains(&warning), "{said}");
 
     billing.await_named(from_ref(&invoices)).await;
@@ -217,13 +220,16 @@ async fn a_busy_group_is_copied_between_the_rounds_for_all_groups() {
     .await;
 
     let status = text(&operate(&mut billing.daemon, &["status"]).await.stdout);
-    assert!(status.contains("\nCommits   are up to "), "{status}");
+    assert!(
+        status.contains("\nGroups    consumer offsets are up to "),
+        "{status}"
+    );
 
     // The commits in a paused topic stay behind, by an unknown time.
     topic_command(&mut billing.daemon, "pause", &billing.orders).await;
     poll_until("the age is unknown", async || {
         let status = text(&operate(&mut billing.daemon, &["status"]).await.stdout);
-        let is_unknown = status.contains("\nCommits   have an unknown age");
+        let is_unknown = status.contains("\nGroups    consumer offsets on");
         is_unknown.then_some(()).ok_or(status)
     })
     .await;

@@ -96,7 +96,7 @@ impl Migration {
         self.new
             .start_truemirror(&self.terminal, &page.step("run").command);
         self.terminal
-            .repeat(&page.step("status"), READY, "are equal")
+            .repeat(&page.step("status"), READY, "are in sync")
             .await;
     }
 

@@ -13,10 +13,10 @@ use crate::support::settings::{Settings, fill_in};
 use crate::support::steps::{arrives, produce, wait_config};
 
 const PAGE: &str = "docs/runbook/way-back.md";
-const WAY_BACK: &str = "us-to-eu.toml";
+const WAY_BACK: &str = "west-to-east.toml";
 const RETENTION: &str = "604800000";
 
-/// The mirror `eu-to-us`, which has copied 100 records.
+/// The mirror `east-to-west`, which has copied 100 records.
 struct FirstDirection {
     _process: Running,
     terminal: Terminal,
@@ -26,28 +26,28 @@ struct FirstDirection {
 impl FirstDirection {
     /// `keys` are further lines of its table.
     async fn start(turn: &Turn, keys: &str) -> Self {
-        let (eu, us) = (turn.source, turn.destination);
+        let (east, west) = (turn.source, turn.destination);
         let topic = unique("orders");
-        eu.create_topic(&topic, 1, 1, &[("retention.ms", RETENTION)])
+        east.create_topic(&topic, 1, 1, &[("retention.ms", RETENTION)])
             .await;
-        produce(eu, &topic, 0, &records(1, 100)).await;
+        produce(east, &topic, 0, &records(1, 100)).await;
 
-        let mut terminal = Terminal::new(eu);
+        let mut terminal = Terminal::new(east);
         terminal.alias("orders", &topic);
         let file = config(
-            &eu.direct_bootstrap(),
-            &us.direct_bootstrap(),
+            &east.direct_bootstrap(),
+            &west.direct_bootstrap(),
             &[&topic],
             "",
         )
-        .set("mirror.name", "eu-to-us")
+        .set("mirror.name", "east-to-west")
         .set_lines("mirror", keys);
         std::fs::write(terminal.path(CONFIG), with_free_listener(file)).unwrap();
 
-        let process = terminal.start("truemirror run", "us.log");
-        arrives(eu, us, &[&topic]).await;
+        let process = terminal.start("truemirror run", "west.log");
+        arrives(east, west, &[&topic]).await;
         terminal
-            .wait_for("truemirror switch --mirror eu-to-us --all --dry-run")
+            .wait_for("truemirror switch --mirror east-to-west --all --dry-run")
             .await;
         Self {
             _process: process,
@@ -65,10 +65,10 @@ fn with_free_listener(mut file: String) -> String {
     file
 }
 
-/// Fails over, and goes back with records that only eu has. `policy` edits the file of the way
+/// Fails over, and goes back with records that only east has. `policy` edits the file of the way
 /// back. Returns the plan of that file.
 async fn fail_over_and_go_back(turn: &Turn, policy: impl FnOnce(String) -> String) -> String {
-    let (eu, us) = (turn.source, turn.destination);
+    let (east, west) = (turn.source, turn.destination);
     let FirstDirection {
         terminal, topic, ..
     } = &FirstDirection::start(turn, "").await;
@@ -76,38 +76,38 @@ async fn fail_over_and_go_back(turn: &Turn, policy: impl FnOnce(String) -> Strin
 
     let switch = page.step("switch");
     terminal.confirm(&page.step("failover")).await;
-    wait_config(us, topic, "retention.ms", RETENTION).await;
-    produce(eu, topic, 0, &records(2, 5)).await;
-    produce(us, topic, 0, &records(3, 10)).await;
-    let only_at_eu = Vec::from_iter(only_at(eu, us, topic).await);
+    wait_config(west, topic, "retention.ms", RETENTION).await;
+    produce(east, topic, 0, &records(2, 5)).await;
+    produce(west, topic, 0, &records(3, 10)).await;
+    let only_on_east = Vec::from_iter(only_at(east, west, topic).await);
 
     terminal.run(&page.step("reverse")).await;
     terminal.edit(WAY_BACK, |file| policy(with_free_listener(file)));
     terminal.run(&page.step("check")).await;
     let plan = terminal
-        .enter("truemirror plan --config us-to-eu.toml")
+        .enter("truemirror plan --config west-to-east.toml")
         .await;
 
-    let _way_back = terminal.start(&page.step("run").command, "eu.log");
+    let _way_back = terminal.start(&page.step("run").command, "east.log");
     terminal
         .repeat(&page.step("status"), HAS_TASKS, "orders.diverged.")
         .await;
-    arrives(us, eu, &[topic]).await;
-    let rescued = rescue_topics(eu, topic).await;
-    assert_eq!(restored(eu, &rescued[0]).await, only_at_eu);
+    arrives(west, east, &[topic]).await;
+    let rescued = rescue_topics(east, topic).await;
+    assert_eq!(restored(east, &rescued[0]).await, only_on_east);
 
     terminal.confirm(&page.step("switch")).await;
-    let kept = batches(us, topic, 0).await;
+    let kept = batches(west, topic, 0).await;
     terminal.run(&page.step("start")).await;
     terminal.run(&page.step("delete")).await;
     page.finish();
 
-    produce(eu, topic, 0, &records(4, 10)).await;
-    arrives(eu, us, &[topic]).await;
-    assert!(batches(us, topic, 0).await.starts_with(&kept));
+    produce(east, topic, 0, &records(4, 10)).await;
+    arrives(east, west, &[topic]).await;
+    assert!(batches(west, topic, 0).await.starts_with(&kept));
 
     terminal
-        .wait_for("truemirror switch --mirror eu-to-us --all --dry-run")
+        .wait_for("truemirror switch --mirror east-to-west --all --dry-run")
         .await;
     terminal.confirm(&switch).await;
     plan
@@ -131,7 +131,7 @@ mod long {
         let (takeover, _) = example.split_once("[mirror.policy]").unwrap();
         let takeover = fill_in(
             takeover,
-            "controller.eu.example.org:9093",
+            "controller.east.example.org:9093",
             &turn.source.controller(),
         );
         let takeover = fill_in(
@@ -143,32 +143,35 @@ mod long {
         let truncating =
             |file: String| file.set("mirror.policy.on_divergence", "truncate") + &takeover;
         let plan = Box::pin(fail_over_and_go_back(&turn, truncating)).await;
-        assert!(plan.contains("removes 5 records from offset 100"), "{plan}");
+        assert!(
+            plan.contains("will remove 5 records from offset 100"),
+            "{plan}"
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_pair_of_two_files_goes_there_and_back() {
         let turn = proxied_pair().await;
-        let (eu, us) = (turn.source, turn.destination);
+        let (east, west) = (turn.source, turn.destination);
         let FirstDirection {
             terminal, topic, ..
-        } = &FirstDirection::start(&turn, "pair = \"us-to-eu\"").await;
+        } = &FirstDirection::start(&turn, "pair = \"west-to-east\"").await;
         let mut page = Page::read(PAGE);
-        let switch_to_us = page.step("switch");
+        let switch_to_west = page.step("switch");
         page.step("failover");
 
         terminal.run(&page.step("reverse")).await;
         terminal.edit(WAY_BACK, with_free_listener);
         terminal.run(&page.step("check")).await;
-        let _way_back = terminal.start(&page.step("run").command, "eu.log");
+        let _way_back = terminal.start(&page.step("run").command, "east.log");
 
-        terminal.confirm(&switch_to_us).await;
-        produce(us, topic, 0, &records(2, 10)).await;
+        terminal.confirm(&switch_to_west).await;
+        produce(west, topic, 0, &records(2, 10)).await;
         terminal.wait_for(&page.step("status").command).await;
         terminal.confirm(&page.step("switch")).await;
 
-        produce(eu, topic, 0, &records(3, 10)).await;
-        arrives(eu, us, &[topic]).await;
-        assert_eq!(end_of(us, topic).await, 120);
+        produce(east, topic, 0, &records(3, 10)).await;
+        arrives(east, west, &[topic]).await;
+        assert_eq!(end_of(west, topic).await, 120);
     }
 }

@@ -61,9 +61,9 @@ impl Page {
         steps.map(|step| step.command + "\n").collect()
     }
 
-    /// The remaining commands, with `bootstrap` in place of us. That listener needs no login.
+    /// The remaining commands, with `bootstrap` in place of west. That listener needs no login.
     pub(crate) fn script_for(self, bootstrap: &str) -> String {
-        let example = "kafka-us:9093 --command-config us-admin.properties";
+        let example = "kafka-west:9093 --command-config west-admin.properties";
         self.script().replace(example, bootstrap)
     }
 }

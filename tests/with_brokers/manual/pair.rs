@@ -21,8 +21,8 @@ async fn the_pages_of_a_pair_work_and_show_the_real_output() {
     Box::pin(end_a_conflict(pair)).await;
     Box::pin(recover_a_failed_partition(pair)).await;
 
-    pair.eu.kill_truemirror();
-    pair.us.kill_truemirror();
+    pair.east.kill_truemirror();
+    pair.west.kill_truemirror();
     Box::pin(move_the_states(pair)).await;
     Box::pin(fail_over_by_hand(pair)).await;
     Box::pin(remove_a_fence(pair)).await;
@@ -30,19 +30,23 @@ async fn the_pages_of_a_pair_work_and_show_the_real_output() {
 
 async fn set_up(pair: &mut SecuredPair) {
     let mut page = Page::read("docs/guide/pair.md");
-    pair.eu.write_orders(100).await;
-    commit(&pair.eu.kafka, "billing", &[(ORDERS, 0, 40)], "").await;
+    pair.east.write_orders(100).await;
+    commit(&pair.east.kafka, "billing", &[(ORDERS, 0, 40)], "").await;
 
     pair.terminal.run(&page.step("init")).await;
     pair.use_free_ports();
 
-    let SecuredPair { eu, us, terminal } = pair;
+    let SecuredPair {
+        east,
+        west,
+        terminal,
+    } = pair;
     terminal.run(&page.step("--grants")).await;
     terminal.run(&page.step("check")).await;
-    us.start_truemirror(terminal, &page.step("--site us").command);
-    eu.start_truemirror(terminal, &page.step("--site eu").command);
+    west.start_truemirror(terminal, &page.step("--site west").command);
+    east.start_truemirror(terminal, &page.step("--site east").command);
     terminal
-        .repeat(&page.step("status"), READY, "are equal")
+        .repeat(&page.step("status"), READY, "are in sync")
         .await;
     terminal.run(&page.step("verify")).await;
     terminal.run(&page.step("drill")).await;
@@ -55,7 +59,7 @@ async fn first_screen_of_the_readme(pair: &SecuredPair) {
     let terminal = &pair.terminal;
 
     terminal
-        .repeat(&page.step("status"), READY, "are equal")
+        .repeat(&page.step("status"), READY, "are in sync")
         .await;
     terminal.run(&page.step("switch")).await;
     switch_back(pair).await;
@@ -63,40 +67,50 @@ async fn first_screen_of_the_readme(pair: &SecuredPair) {
 
 async fn switch(pair: &SecuredPair) {
     let mut page = Page::read("docs/runbook/switch.md");
-    let SecuredPair { eu, us, terminal } = pair;
+    let SecuredPair {
+        east,
+        west,
+        terminal,
+    } = pair;
 
     terminal.run(&page.step("--dry-run")).await;
-    commit(&eu.kafka, "billing", &[(ORDERS, 0, 70)], "").await;
+    commit(&east.kafka, "billing", &[(ORDERS, 0, 70)], "").await;
     terminal.confirm(&page.step("switch")).await;
     terminal
-        .repeat(&page.step("status"), READY, "are equal")
+        .repeat(&page.step("status"), READY, "are in sync")
         .await;
     page.finish();
 
-    assert_eq!(offset(&us.kafka, "billing", ORDERS, 0).await, Some(70));
+    assert_eq!(offset(&west.kafka, "billing", ORDERS, 0).await, Some(70));
     switch_back(pair).await;
 }
 
 async fn switch_back(SecuredPair { terminal, .. }: &SecuredPair) {
     terminal.wait_for("truemirror status").await;
     terminal
-        .enter("truemirror switch --to eu --fence --yes")
+        .enter("truemirror switch --to east --fence --yes")
         .await;
     terminal.wait_for("truemirror status").await;
 }
 
-async fn fail_over(SecuredPair { eu, us, terminal }: &mut SecuredPair) {
+async fn fail_over(
+    SecuredPair {
+        east,
+        west,
+        terminal,
+    }: &mut SecuredPair,
+) {
     let mut page = Page::read("docs/runbook/source-down.md");
-    eu.go_down();
+    east.go_down();
 
     let status = page.step("status");
     terminal
-        .repeat(&status, NOT_READY, "eu does not answer")
+        .repeat(&status, NOT_READY, "east does not answer")
         .await;
-    eu.write_orders(20).await;
+    east.write_orders(20).await;
     terminal.confirm(&page.step("failover")).await;
     terminal.run(&page.step("console-producer")).await;
-    assert_eq!(end_of(&us.kafka, CANARY).await, 1);
+    assert_eq!(end_of(&west.kafka, CANARY).await, 1);
 
     // The commands for a failover that hangs do no harm after its end.
     let described = terminal.run(&page.step("describe")).await;
@@ -107,14 +121,18 @@ async fn fail_over(SecuredPair { eu, us, terminal }: &mut SecuredPair) {
 
 async fn repair_and_switch_back(pair: &mut SecuredPair) {
     let mut page = Page::read("docs/runbook/return.md");
-    let SecuredPair { eu, us, terminal } = pair;
-    us.write_orders(5).await;
-    eu.come_back();
+    let SecuredPair {
+        east,
+        west,
+        terminal,
+    } = pair;
+    west.write_orders(5).await;
+    east.come_back();
 
     terminal.repeat(&page.step("plan"), READY, ORDERS).await;
-    eu.start_truemirror(terminal, &page.step("run").command);
+    east.start_truemirror(terminal, &page.step("run").command);
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "are equal")
+        .repeat(&page.step("status"), HAS_TASKS, "are in sync")
         .await;
     let replayed = terminal.confirm(&page.step("replay")).await;
 
@@ -124,30 +142,34 @@ async fn repair_and_switch_back(pair: &mut SecuredPair) {
     terminal.confirm(&page.step("switch")).await;
     page.finish();
 
-    terminal.enter("grep 'command=.*failover' us.log").await;
+    terminal.enter("grep 'command=.*failover' west.log").await;
     assert_both_have_orders(pair, 100 + 20 + 5).await;
 }
 
 async fn end_a_conflict(pair: &mut SecuredPair) {
     let mut page = Page::read("docs/runbook/conflict.md");
-    let SecuredPair { eu, us, terminal } = pair;
+    let SecuredPair {
+        east,
+        west,
+        terminal,
+    } = pair;
 
-    // us dies after a failover, before eu is back.
-    eu.go_down();
-    terminal.enter("truemirror failover --to us --yes").await;
-    us.write_orders(10).await;
-    us.go_down();
-    eu.come_back();
-    eu.start_truemirror(terminal, "truemirror run --site eu");
+    // west dies after a failover, before east is back.
+    east.go_down();
+    terminal.enter("truemirror failover --to west --yes").await;
+    west.write_orders(10).await;
+    west.go_down();
+    east.come_back();
+    east.start_truemirror(terminal, "truemirror run --site east");
     terminal
-        .wait_for("truemirror failover --to eu --dry-run")
+        .wait_for("truemirror failover --to east --dry-run")
         .await;
-    terminal.enter("truemirror failover --to eu --yes").await;
-    eu.write_orders(30).await;
-    us.come_back();
-    us.start_truemirror(terminal, "truemirror run --site us");
+    terminal.enter("truemirror failover --to east --yes").await;
+    east.write_orders(30).await;
+    west.come_back();
+    west.start_truemirror(terminal, "truemirror run --site west");
     terminal
-        .wait_for("truemirror start --mirror eu-to-us --all --dry-run")
+        .wait_for("truemirror start --mirror east-to-west --all --dry-run")
         .await;
 
     terminal
@@ -155,7 +177,7 @@ async fn end_a_conflict(pair: &mut SecuredPair) {
         .await;
     terminal.confirm(&page.step("start")).await;
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "are equal")
+        .repeat(&page.step("status"), HAS_TASKS, "are in sync")
         .await;
     terminal.confirm(&page.step("replay")).await;
     page.finish();
@@ -163,54 +185,67 @@ async fn end_a_conflict(pair: &mut SecuredPair) {
     assert_both_have_orders(pair, 125 + 10 + 30).await;
 }
 
-/// eu must be active. Also waits until the pair has no task.
-async fn assert_both_have_orders(SecuredPair { eu, us, terminal }: &SecuredPair, count: usize) {
+/// east must be active. Also waits until the pair has no task.
+async fn assert_both_have_orders(
+    SecuredPair {
+        east,
+        west,
+        terminal,
+    }: &SecuredPair,
+    count: usize,
+) {
     terminal.wait_for("truemirror status").await;
-    arrives(&eu.kafka, &us.kafka, &[ORDERS]).await;
+    arrives(&east.kafka, &west.kafka, &[ORDERS]).await;
 
-    let orders = read_all(&eu.kafka.direct_bootstrap(), ORDERS, "read_committed").await;
+    let orders = read_all(&east.kafka.direct_bootstrap(), ORDERS, "read_committed").await;
     assert_eq!(orders.len(), count);
 }
 
-async fn recover_a_failed_partition(SecuredPair { eu, us, terminal }: &SecuredPair) {
+async fn recover_a_failed_partition(
+    SecuredPair {
+        east,
+        west,
+        terminal,
+    }: &SecuredPair,
+) {
     let mut page = Page::read("docs/runbook/failed.md");
 
     // Without a record to append, truemirror would miss the copy only at its next refresh.
     let record = records(1, 1);
-    us.kafka.delete_topic(CANARY).await;
-    produce(&eu.kafka, CANARY, 0, &record).await;
+    west.kafka.delete_topic(CANARY).await;
+    produce(&east.kafka, CANARY, 0, &record).await;
     let describe = page.step("describe");
     terminal.repeat(&describe, READY, "NonRetryable").await;
     terminal.run(&page.step("recover")).await;
     terminal.wait_for("truemirror status").await;
 
     terminal.run(&page.step("--delete")).await;
-    produce(&eu.kafka, CANARY, 0, &record).await;
+    produce(&east.kafka, CANARY, 0, &record).await;
     terminal.repeat(&describe, READY, "NonRetryable").await;
     terminal.run(&page.step("recover")).await;
     page.finish();
 
     terminal.wait_for("truemirror status").await;
-    arrives(&eu.kafka, &us.kafka, &[CANARY]).await;
+    arrives(&east.kafka, &west.kafka, &[CANARY]).await;
 }
 
-async fn move_the_states(SecuredPair { us, terminal, .. }: &SecuredPair) {
+async fn move_the_states(SecuredPair { west, terminal, .. }: &SecuredPair) {
     let mut page = Page::read("docs/runbook/state-topic.md");
 
-    let mut rules = Vec::from_iter(all(&us.kafka).await);
+    let mut rules = Vec::from_iter(all(&west.kafka).await);
     rules.retain(|(_, resource, ..)| resource == "__mirror_state");
     for (_, resource, ..) in &mut rules {
         "__truemirror_state".clone_into(resource);
     }
-    create(&us.kafka, &rules).await;
+    create(&west.kafka, &rules).await;
 
     terminal.run(&page.step("move-states")).await;
     page.finish();
 }
 
-async fn fail_over_by_hand(SecuredPair { us, terminal, .. }: &SecuredPair) {
+async fn fail_over_by_hand(SecuredPair { west, terminal, .. }: &SecuredPair) {
     let mut page = Page::read("docs/runbook/no-truemirror.md");
-    let mut without_fence = Vec::from_iter(all(&us.kafka).await);
+    let mut without_fence = Vec::from_iter(all(&west.kafka).await);
     without_fence.retain(|(_, resource, .., permission)| resource != ORDERS || *permission != DENY);
 
     terminal.run(&page.step("--delete-config")).await;
@@ -218,19 +253,19 @@ async fn fail_over_by_hand(SecuredPair { us, terminal, .. }: &SecuredPair) {
     terminal.run(&page.step("--remove")).await;
     page.finish();
 
-    wait_config(&us.kafka, ORDERS, "retention.ms", "604800000").await;
-    wait_rules(&us.kafka, &without_fence).await;
+    wait_config(&west.kafka, ORDERS, "retention.ms", "604800000").await;
+    wait_rules(&west.kafka, &without_fence).await;
 }
 
-async fn remove_a_fence(SecuredPair { us, terminal, .. }: &SecuredPair) {
+async fn remove_a_fence(SecuredPair { west, terminal, .. }: &SecuredPair) {
     let mut page = Page::read("docs/runbook/producers.md");
-    let without_fence = Vec::from_iter(all(&us.kafka).await);
+    let without_fence = Vec::from_iter(all(&west.kafka).await);
     let fence = rule((TOPIC, ORDERS, LITERAL), "app", "*", WRITE, DENY);
-    create(&us.kafka, &[fence]).await;
+    create(&west.kafka, &[fence]).await;
 
     terminal.repeat(&page.step("--list"), 0, "DENY").await;
     terminal.run(&page.step("--remove")).await;
     page.finish();
 
-    wait_rules(&us.kafka, &without_fence).await;
+    wait_rules(&west.kafka, &without_fence).await;
 }

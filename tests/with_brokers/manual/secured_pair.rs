@@ -1,4 +1,4 @@
-//! The clusters eu and us of the manual, with logins and ACLs, and the faults that hit them.
+//! The clusters east and west of the manual, with logins and ACLs, and the faults that hit them.
 //! truemirror has no right until a page grants it.
 
 use std::os::unix::fs::PermissionsExt;
@@ -23,35 +23,39 @@ pub(super) struct Site {
 }
 
 pub(super) struct SecuredPair {
-    pub(super) eu: Site,
-    pub(super) us: Site,
+    pub(super) east: Site,
+    pub(super) west: Site,
     pub(super) terminal: Terminal,
 }
 
 impl SecuredPair {
-    /// eu has both topics, which the user `app` may write.
+    /// east has both topics, which the user `app` may write.
     pub(super) async fn start() -> Self {
-        let (eu, us) = tokio::join!(Site::start("eu", &[]), Site::start("us", &[]));
+        let (east, west) = tokio::join!(Site::start("east", &[]), Site::start("west", &[]));
 
-        let mut terminal = Terminal::new(&eu.kafka);
-        eu.add_to(&mut terminal).await;
-        us.add_to(&mut terminal).await;
+        let mut terminal = Terminal::new(&east.kafka);
+        east.add_to(&mut terminal).await;
+        west.add_to(&mut terminal).await;
 
         for topic in [ORDERS, CANARY] {
-            eu.kafka.create_topic(topic, 1, 1, &[]).await;
+            east.kafka.create_topic(topic, 1, 1, &[]).await;
             let may_write = rule((TOPIC, topic, LITERAL), "app", "*", WRITE, ALLOW);
-            create(&eu.kafka, &[may_write]).await;
+            create(&east.kafka, &[may_write]).await;
         }
-        Self { eu, us, terminal }
+        Self {
+            east,
+            west,
+            terminal,
+        }
     }
 
     /// Replaces the ports in the file of `init`, which another program of this host may have.
     pub(super) fn use_free_ports(&mut self) {
         for (site, table, port) in [
-            ("us", "listener", 9494),
-            ("us", "http", 9495),
-            ("eu", "listener", 9496),
-            ("eu", "http", 9497),
+            ("west", "listener", 9494),
+            ("west", "http", 9495),
+            ("east", "listener", 9496),
+            ("east", "http", 9497),
         ] {
             let address = format!("127.0.0.1:{}", free_port());
             self.terminal.alias(&format!("127.0.0.1:{port}"), &address);
@@ -95,12 +99,6 @@ impl Site {
         let (name, address) = (self.name, self.kafka.bootstrap());
         self.create_users(terminal).await;
         terminal.alias(&format!("kafka-{name}:9093"), &address);
-
-        // Printed commands name this file.
-        let admin_file = format!("admin-{}.properties", address.replace(':', "-"));
-        terminal.alias(&format!("admin-kafka-{name}-9093.properties"), &admin_file);
-        let original = terminal.path(&format!("{name}-admin.properties"));
-        std::fs::copy(original, terminal.path(&admin_file)).unwrap();
     }
 
     async fn create_users(&self, terminal: &Terminal) {

@@ -479,7 +479,7 @@ async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
     assert!(matches!(error, GroupError::Fenced { .. }), "{error:?}");
     let words = error.to_string();
     assert!(
-        words.contains("\"twin\"") && words.contains("another group.member_id"),
+        words.contains("\"twin\"") && words.contains("a different group.member_id"),
         "{words}"
     );
     assert!(!first.handle.lease().may_decide());

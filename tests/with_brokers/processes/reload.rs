@@ -259,7 +259,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
         assert!(
             warned
                 .iter()
-                .all(|line| line.contains("other settings") || said.contains(line)),
+                .all(|line| line.contains("different settings") || said.contains(line)),
             "{warned:#?}"
         );
         end(daemon).await;
@@ -283,9 +283,7 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
         file.set_list("mirror.topics.exclude", &[&left])
     });
     daemon.start_again();
-    daemon
-        .wait_logged(&["INFO", "stay as they are", &left])
-        .await;
+    daemon.wait_logged(&["INFO", "stay read-only", &left]).await;
     produce(source, &left, 0, &records(2, 20)).await;
     produce(source, &kept, 0, &records(2, 20)).await;
     arrives(source, destination, &[&kept]).await;

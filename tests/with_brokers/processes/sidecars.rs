@@ -265,7 +265,7 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     let mut second = sidecar(source, destination, &topic, "twin");
     let ended = second.wait_for_exit().await;
     assert_ne!(ended.code(), Some(0));
-    let words = ["group.member_id \"twin\"", "answers at"];
+    let words = ["group.member_id \"twin\"", "is running in group"];
     let said = second.log_lines_with(&words);
     assert!(!said.is_empty(), "{:#?}", second.log());
     produce(source, &topic, 0, &records(1, 10)).await;

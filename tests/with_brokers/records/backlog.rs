@@ -104,7 +104,11 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();
     // Without an authorizer, the broker shows the right on all topics.
-    assert!(daemon.log_lines_with(&["may hide topics"]).is_empty());
+    assert!(
+        daemon
+            .log_lines_with(&["topics that truemirror cannot see"])
+            .is_empty()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

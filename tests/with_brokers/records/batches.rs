@@ -613,7 +613,10 @@ async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it(
     wait_mirrored(&mut daemon, &big, 0).await;
     // The records may have been faster than what was set.
     poll_until("it is held again", async || {
-        let said = daemon.log_lines_with(&["topic configs held", "max.message.bytes=3000000"]);
+        let said = daemon.log_lines_with(&[
+            "topic config overrides applied",
+            "max.message.bytes=3000000",
+        ]);
         let of_big = ConfigOf::Topic(big.clone());
         let found = destination.describe_config(&of_big).await;
         let limit = found["max.message.bytes"].clone();

@@ -439,7 +439,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
     // An empty answer does not prove that an offset has no record.
     daemon
         .wait_until("the missing batch is reported", |status| {
-            reason(status, &topic, 0).contains("gives no batch from offset 10 on")
+            reason(status, &topic, 0).contains("returns no batch at offset 10")
         })
         .await;
     ends_at(10).await;

@@ -109,7 +109,7 @@ async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
     let stopped = operate(&mut daemon, &["stop", "--all", "--yes", "--wait"]).await;
     let printed = text(&stopped.stdout) + &text(&stopped.stderr);
     assert!(
-        stopped.status.success() && printed.contains("these groups can skip records"),
+        stopped.status.success() && printed.contains("these groups may skip records"),
         "{printed}"
     );
     let original = lines(source, &topic).await;

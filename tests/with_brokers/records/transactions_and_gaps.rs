@@ -638,7 +638,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
     assert_eq!(one["undecided_records"], 25);
     assert_eq!(end_of(destination, &topic).await, 5);
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
-    assert!(shown.contains("waits for a transaction"), "{shown}");
+    assert!(shown.contains("waiting for a transaction"), "{shown}");
     let seconds = "truemirror_open_transaction_seconds";
     poll_until("the metric", async || {
         let found = series(&daemon.metrics().await?, seconds, &[("topic", &topic)]);
@@ -693,7 +693,7 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     // to be made first.
     daemon
         .wait_until("the source was asked who holds it up", |status| {
-            reason(status, &topic, 0).contains("waits for a transaction")
+            reason(status, &topic, 0).contains("waiting for a transaction")
         })
         .await;
     assert_eq!(end_of(destination, &topic).await, 0);
@@ -792,7 +792,7 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     daemon.start_again();
     daemon
         .wait_until("the doubt is shown", |status| {
-            reason(status, &topic, 0).contains("missed deletions from offset 2 on")
+            reason(status, &topic, 0).contains("missed tombstones from offset 2 onward")
         })
         .await;
     let said = daemon.log_lines_with(&["WARN", "delete.retention.ms"]);

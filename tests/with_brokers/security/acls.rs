@@ -423,7 +423,7 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
     wait_looks(&daemon, "ACLs stay as they are").await;
     delete_when_restored(&mut daemon).await;
     poll_until("the log says that the copied ACL stays", async || {
-        let said = daemon.log_lines_with(&["INFO", "copied ACLs stay", "acls=1"]);
+        let said = daemon.log_lines_with(&["INFO", "synced ACLs remain", "acls=1"]);
         (said.len() == 1)
             .then_some(())
             .ok_or_else(|| format!("{said:?}"))

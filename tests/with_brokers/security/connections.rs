@@ -419,7 +419,7 @@ mod long {
         // With the wrong one it would not be tried again for 16 s at least; a round that looks for
         // topics comes every 5 s.
         daemon
-            .wait_logged(&["INFO", "cluster answers again", "side=source"])
+            .wait_logged(&["INFO", "cluster is reachable again", "side=source"])
             .await;
         daemon
             .wait_until("all are MIRRORING", |status| {
@@ -470,10 +470,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             what: "TLS to a plain port",
             source: plain.bootstrap(),
             keys: ssl(&ca),
-            said: &[
-                "no TLS connection to 127.0.0.1:",
-                "does not speak TLS there",
-            ],
+            said: &["no TLS connection to 127.0.0.1:", "does not use TLS"],
         },
         Wrong {
             what: "plain to a TLS port",
@@ -504,19 +501,15 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
                     "cert_file = {:?}\nkey_file = {:?}\n",
                     us.cert_file, us.key_file
                 ))),
-            said: &[
-                "127.0.0.1:",
-                "from an authority that is not trusted here",
-                "ca_file",
-            ],
+            said: &["127.0.0.1:", "was issued by an untrusted CA", "ca_file"],
         },
         Wrong {
             what: "a wrong password",
             source: sasl.bootstrap(),
             keys: login("SCRAM-SHA-512", "another"),
             said: &[
-                "the source answers at 127.0.0.1:",
-                "but refused the SCRAM-SHA-512 login of \"mirror\"",
+                "the source is reachable at 127.0.0.1:",
+                "but rejected the SCRAM-SHA-512 credentials of \"mirror\"",
                 "correct the password in /",
             ],
         },
@@ -533,13 +526,13 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             what: "a login that nobody asks for",
             source: plain.bootstrap(),
             keys: login("SCRAM-SHA-512", PASSWORD),
-            said: &["does not ask for a login", "SASL_"],
+            said: &["does not use SASL", "SASL_"],
         },
         Wrong {
             what: "no login where one is asked for",
             source: sasl.bootstrap(),
             keys: String::new(),
-            said: &["asks for a login", "set protocol to SASL_PLAINTEXT"],
+            said: &["requires authentication", "Set protocol to SASL_PLAINTEXT"],
         },
         Wrong {
             what: "a secret that is not there",
@@ -681,7 +674,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     poll_until("both members answer", async || {
         let (code, words) = command(&mut one, &describe, &olga).await;
         assert_eq!(code, Some(0), "{words}");
-        let both = words.contains("8 partitions: 8 MIRRORING") && !words.contains("not answer");
+        let both = words.contains("8 partitions: 8 MIRRORING") && !words.contains("not respond");
         both.then_some(()).ok_or(words)
     })
     .await;
@@ -909,7 +902,7 @@ async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
     let (code, planned) = operate::offline("plan", &file, &["--json"]).await;
     assert_eq!(code, Some(1), "{planned}");
     for words in [
-        "configs at the source: DescribeConfigs: TOPIC_AUTHORIZATION_FAILED (29)",
+        "configs on the source: DescribeConfigs: TOPIC_AUTHORIZATION_FAILED (29)",
         "--operation DescribeConfigs --cluster",
         "not compared: the source: DescribeUserScramCredentials",
         "--operation Describe --cluster",
@@ -920,7 +913,7 @@ async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
     wait_for_same_end(&source.direct_bootstrap(), &to, &[&all]).await;
     poll_until("the right to quotas is missed", async || {
         let words = [
-            "client quotas are not copied",
+            "client quotas are not synced",
             "the source: DescribeClientQuotas",
             "--operation DescribeConfigs --cluster",
         ];

@@ -29,7 +29,10 @@ async fn wait_findings(daemon: &mut Daemon, wanted: &[String]) {
         let mut found = Vec::new();
         for finding in findings.ok_or_else(|| printed.clone())? {
             let code = finding["code"].as_str().unwrap();
-            let is_of_pattern = finding["text"].as_str().unwrap().contains("hides topics");
+            let is_of_pattern = finding["text"]
+                .as_str()
+                .unwrap()
+                .contains("are hidden from truemirror");
             if code.contains("topic-") || is_of_pattern {
                 found.push(format!("{code} {}", finding["topics"]));
             }
@@ -79,7 +82,7 @@ async fn a_hidden_name_is_an_obstacle_and_a_pattern_with_hidden_names_is_not_che
     refused(&mut daemon, &["switch", "--all", "--yes"], &grant).await;
     let (code, printed) = check(&daemon.config_file(), &[]).await;
     assert!(
-        code == Some(1) && printed.contains("truemirror may not see"),
+        code == Some(1) && printed.contains("truemirror is not authorized to access"),
         "{printed}"
     );
 

@@ -237,7 +237,7 @@ mod long {
             (includes.as_str(), "", LOGGED_IN),
             (lacks.as_str(), "", "conf.d/gone cannot be read"),
             (lacks.as_str(), kdcs.as_str(), LOGGED_IN),
-            (proxy.as_str(), "", "uses no KDC proxy"),
+            (proxy.as_str(), "", "does not support KDC proxies"),
             ("", "", "does not ask DNS"),
         ] {
             let client = Client {
@@ -303,7 +303,7 @@ mod long {
             ..client
         };
         referred
-            .assert_check_says("the broker refuses the ticket")
+            .assert_check_says("the broker rejected the ticket")
             .await;
         kdcs.iter_mut().for_each(process::kill_and_reap);
     }
@@ -318,7 +318,7 @@ mod long {
         ));
 
         for (key, wanted) in [
-            ("admin_server", "another key than the keytab"),
+            ("admin_server", "the key in the keytab does not match"),
             ("primary_kdc", LOGGED_IN),
             ("master_kdc", LOGGED_IN),
         ] {
@@ -407,7 +407,7 @@ mod long {
             (alone.clone(), "1 of 1 reachable"),
             (
                 with("kerberos_keytab_file", &path("old")),
-                "another key than the keytab",
+                "the key in the keytab does not match",
             ),
             (
                 with("kerberos_principal", "mirror/host@OTHER"),
@@ -437,7 +437,7 @@ mod long {
             (count >= 16).then_some(()).ok_or_else(|| count.to_string())
         })
         .await;
-        assert_eq!(daemon.log_lines_with(&["GSSAPI login"]), [""; 0]);
+        assert_eq!(daemon.log_lines_with(&["GSSAPI authentication"]), [""; 0]);
         process::kill_and_reap(&mut kdc);
     }
 }

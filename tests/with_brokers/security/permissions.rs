@@ -159,7 +159,7 @@ async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     assert_eq!(code, Some(0), "{script}");
     assert!(table.contains("no topic matches"), "{table}");
     assert!(table.contains(&script), "{script} in {table}");
-    assert_eq!(table.matches("# Paste this").count(), 1, "{table}");
+    assert_eq!(table.matches("# Run these commands").count(), 1, "{table}");
     let (_, short) = offline("check", &file, &["--for", "failback"]).await;
     let command = format!(
         "{} --admin-config {} | sh -e\n",
@@ -168,7 +168,7 @@ async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     );
     assert_eq!(short.matches(&command).count(), 1, "{short}");
     assert!(
-        short.contains("User:mirror lacks rights on topics"),
+        short.contains("User:mirror is missing permissions on topics"),
         "{short}"
     );
     let [warnings, failures] = ["WARN  ", "FAIL  "].map(|start| short.matches(start).count());

@@ -30,7 +30,7 @@ async fn mirror(pair: &SecurePair, source: &str, destination: &str) -> Vec<Strin
     assert_eq!(daemon.terminate().await.code(), Some(0));
     let said = daemon.log_lines_with(&[PASSWORD]);
     assert!(said.is_empty(), "{said:#?}");
-    daemon.log_lines_with(&["ignores these keys"])
+    daemon.log_lines_with(&["ignores these settings"])
 }
 
 /// The key of a security table for a new properties file.

@@ -147,7 +147,7 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
 
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("can be a super user"), "{printed}");
+    assert!(printed.contains("may be a superuser"), "{printed}");
     let (code, planned) = offline("plan", &daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(0), "{planned}");
     let by_hand = format!(
@@ -210,23 +210,23 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
             .set("destination.security.password_file", file.to_str().unwrap())
     });
     daemon.start_again();
-    wait_hindered(&mut daemon, "is no super user").await;
+    wait_hindered(&mut daemon, "is not a superuser").await;
     wait_rules(destination, &everything).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     arrives(source, destination, &[&topic]).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
     let shown = done(&mut daemon, &["describe"]).await;
     assert!(
-        shown.contains("mirror test, read_only: truemirror's principal is no super user"),
+        shown.contains("mirror test, read_only: truemirror's principal is not a superuser"),
         "{shown}"
     );
     assert!(!is_shown_denied(&mut daemon, &topic).await);
-    let said = daemon.log_lines_with(&["WARN", "no super user"]);
+    let said = daemon.log_lines_with(&["WARN", "not a superuser"]);
     assert_eq!(said.len(), 1, "{said:#?}");
     // All is allowed: that this is no super user shows only by a DENY, which a check does not put.
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("can be a super user"), "{printed}");
+    assert!(printed.contains("may be a superuser"), "{printed}");
     delete(destination, Some(&everything[3])).await;
     let cluster = |operation| {
         rule(
@@ -242,9 +242,9 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(1), "{printed}");
     for words in [
-        "Alter on the cluster is missing at the destination",
+        "Alter on the cluster is missing on the destination",
         "--operation Alter --cluster",
-        "is not a super user on broker 1 (it lacks the cluster operations",
+        "is not a superuser on broker 1 (it is missing the cluster permissions",
         "super.users",
     ] {
         assert!(printed.contains(words), "{words} in {printed}");
@@ -387,7 +387,7 @@ async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
     let (_, command) = row["remark"]
         .as_str()
         .unwrap()
-        .split_once("to remove it yourself: ")
+        .split_once("to remove it manually, run: ")
         .unwrap();
 
     paste(command, destination, &[]).await;

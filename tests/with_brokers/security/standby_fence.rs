@@ -67,7 +67,7 @@ async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the
         .produce(&topic, 0, &records(2, 1))
         .await;
     daemon
-        .wait_logged(&["WARN", "removed the ACL that denied Write", &topic])
+        .wait_logged(&["WARN", "removed an ACL that denied Write", &topic])
         .await;
 }
 
@@ -90,7 +90,7 @@ async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
     produce(active, &topic, 0, &records(3, 1)).await;
 
     daemon.start_again();
-    wait_status(&mut daemon, "released by hand").await;
+    wait_status(&mut daemon, "made writable manually").await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     stranger(standby)
         .await

@@ -68,7 +68,12 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     ));
     wait_mirrored(&mut forth, &topic, 0).await;
 
-    refused(&mut forth, &SWITCH[..5], "User:mirror cannot work at").await;
+    refused(
+        &mut forth,
+        &SWITCH[..5],
+        "User:mirror would be denied access on",
+    )
+    .await;
     done(&mut forth, &SWITCH).await;
     assert_refused(&writer, &topic).await;
     assert!(all(home).await.contains(&deny(&topic)));
@@ -77,7 +82,7 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     forth.wait_logged(&["WARN", "write fence", &command]).await;
     let shown = done(&mut forth, &["describe"]).await;
     assert!(shown.contains(&command), "{shown}");
-    for remedy in ["start the mirror in the other direction", command.as_str()] {
+    for remedy in ["until a reverse mirror takes it over", command.as_str()] {
         refused(&mut forth, &["delete", "--mirror", "test"], remedy).await;
     }
 
@@ -87,7 +92,7 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     std::fs::write(&path, &way_back).unwrap();
     let (code, printed) = check(&path, &["--json"]).await;
     assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("run takes it over"), "{printed}");
+    assert!(printed.contains("run takes over the fence"), "{printed}");
     let mut back = Daemon::start(&way_back);
     arrives(standby, home, &[&topic]).await;
     wait_mirrored(&mut back, &topic, 0).await;
@@ -162,7 +167,7 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
+async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keeps_the_fence() {
     let turn = guarded_pair().await;
     let home = turn.destination;
     let at_standby = turn.source.direct_bootstrap();
@@ -181,15 +186,27 @@ async fn the_switch_of_a_pair_warns_unless_a_super_user_keeps_its_fence() {
         let mut forth = Daemon::start(&file.set("mirror.pair", "back"));
         wait_mirrored(&mut forth, &topic, 0).await;
 
-        let dry_run = done(&mut forth, &[&SWITCH[..], &["--dry-run"]].concat()).await;
-        // Both users have all rights, so only the fence itself tells them apart.
-        let words = "WARNING: unless truemirror is a super user";
-        assert!(dry_run.contains(words), "{dry_run}");
+        let dry_run = [&SWITCH[..], &["--dry-run"]].concat();
+        let warning = "the write fence may not last";
+        let printed = done(&mut forth, &dry_run).await;
+        assert!(!printed.contains(warning), "{printed}");
+
+        // Both users have all permissions, so only the fence itself tells them apart.
+        create(
+            home,
+            &[rule((TOPIC, &topic, LITERAL), "*", "*", WRITE, ALLOW)],
+        )
+        .await;
+        create(
+            turn.source,
+            &[rule((TOPIC, &topic, LITERAL), "*", "*", WRITE, ALLOW)],
+        )
+        .await;
+        let printed = done(&mut forth, &dry_run).await;
+        assert!(printed.contains(warning), "{printed}");
 
         let printed = done(&mut forth, &SWITCH).await;
-        for words in ["WARNING: truemirror is no super user", "superUsers"] {
-            assert_eq!(printed.contains(words), warns, "{printed}");
-        }
+        assert_eq!(printed.contains(warning), warns, "{printed}");
     }
 }
 
@@ -234,6 +251,6 @@ async fn the_way_back_of_a_super_user_reports_the_removal_of_its_fence() {
     let (_forth, back) = switch_as_super_user(home, turn.source, &topic).await;
 
     delete(home, Some(&deny(&topic))).await;
-    back.wait_logged(&["WARN", "somebody has removed", &topic])
+    back.wait_logged(&["WARN", "was removed outside truemirror", &topic])
         .await;
 }

@@ -1017,7 +1017,7 @@ mod long {
             .warnings()
             .into_iter()
             .skip(warned)
-            .partition(|line| line.contains("partition stands still"));
+            .partition(|line| line.contains("partition is stalled"));
         // The log names each partition once, after a minute.
         assert_eq!(standstills.len(), scaled(0, all.len()), "{standstills:#?}");
         assert!(

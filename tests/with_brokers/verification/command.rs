@@ -616,7 +616,7 @@ async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
             &destination,
             &[],
             1,
-            "mirror m: no topic of either cluster matches",
+            "mirror m: no topic on either cluster matches",
         ),
         (&source, &destination, &["--topics", "("], 2, "--topics"),
         (&source, &destination, &["--last", "0"], 2, "--last"),

@@ -275,7 +275,7 @@ async fn an_api_without_a_common_version_is_an_error_with_both_ranges() {
     let fetch = connection.version_of::<FetchRequest>().unwrap_err();
     assert_eq!(
         fetch.to_string(),
-        "Fetch: truemirror speaks versions 12 to 18, the broker 19 to 21"
+        "Fetch: truemirror supports versions 12 to 18, the broker 19 to 21"
     );
     let offsets = connection
         .call(&ListOffsetsRequest::default(), SECOND)
@@ -283,7 +283,7 @@ async fn an_api_without_a_common_version_is_an_error_with_both_ranges() {
         .unwrap_err();
     assert_eq!(
         offsets.to_string(),
-        "ListOffsets: truemirror speaks versions 6 to 6, the broker does not know this API"
+        "ListOffsets: truemirror supports versions 6 to 6, the broker does not support this API"
     );
 }
 

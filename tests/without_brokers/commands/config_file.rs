@@ -80,7 +80,8 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
         (
             servers,
             "'SASL_SSL://d:9092'",
-            "SASL_SSL:// in front of d:9092 contradicts the protocol PLAINTEXT of the security table",
+            "the SASL_SSL:// prefix of d:9092 contradicts the protocol PLAINTEXT in the security \
+             section",
         ),
         (servers, "'a:1,b'", "found \"b\", allowed: host:port"),
         (servers, "[' ']", "found \" \", allowed: host:port"),
@@ -88,7 +89,7 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
         (
             servers,
             "'${BROKERS}'",
-            "does not replace ${...}: write the value itself",
+            "does not expand ${...}: write the value itself",
         ),
         (topics, "include = ' , '", "is an empty list"),
         (
@@ -96,7 +97,7 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
             "include = 'a'\n[mirror.acls]\ninclude = 'TOPIC;*;*;*;User:CN=a,OU=b'",
             "a principal with commas needs a list",
         ),
-        (topics, &command("'a | b'"), "no shell runs it"),
+        (topics, &command("'a | b'"), "is not run by a shell"),
         (
             topics,
             &command("'a'\npassword = '${P}'"),
@@ -207,7 +208,7 @@ fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
     for (keys, wanted) in [
         (
             "method = \"takeover\"",
-            "mirror.fill.method: \"takeover\" needs the table [destination.takeover]",
+            "mirror.fill.method: \"takeover\" requires [destination.takeover]",
         ),
         (
             "method = \"bulk\"",
@@ -312,19 +313,22 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
         (
             with("name", "metadata_refresh_intervall = \"1s\"\nname"),
             &[
-                "f:6:1: mirror.metadata_refresh_intervall: unknown key; did you mean metadata_refresh_interval?",
+                "f:6:1: mirror.metadata_refresh_intervall: unknown setting; did you mean \
+                 metadata_refresh_interval?",
             ],
         ),
         (
             with("[[mirror]]", "[gateway]\n[[mirror]]"),
             &[
-                "f:5:2: gateway: unknown key; allowed here: destination, listener, http, state, group, peers, limits, verify, log, mirror",
+                "f:5:2: gateway: unknown setting; allowed here: destination, listener, http, \
+                 state, group, peers, limits, verify, log, mirror",
             ],
         ),
         (
             with("[\"d:9092\"]", "5"),
             &[
-                "f:3:21: destination.bootstrap_servers: found 5 (integer), allowed: a list of texts, such as [\"a\", \"b\"]",
+                "f:3:21: destination.bootstrap_servers: found 5 (integer), allowed: a list of \
+                 strings, such as [\"a\", \"b\"]",
             ],
         ),
         (
@@ -335,7 +339,10 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
         ),
         (
             with("[\"d:9092\"]", "[\"d:9092\", 7]"),
-            &["f:3:32: destination.bootstrap_servers: found 7 (integer), allowed: a text"],
+            &[
+                "f:3:32: destination.bootstrap_servers: found 7 (integer), allowed: a quoted \
+                 string",
+            ],
         ),
         (
             with("d:9092", "d"),
@@ -413,7 +420,7 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
         ),
         (
             with("\"m\"", "\"\""),
-            &["f:6:8: mirror.name: found \"\" (string), allowed: a text that is not empty"],
+            &["f:6:8: mirror.name: found \"\" (string), allowed: a non-empty string"],
         ),
         (
             with("\"m\"", "\"..\""),
@@ -452,7 +459,8 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
                 "[limits]\nmemory = \"2MiB\"\n[destination]",
             ),
             &[
-                "f:3:10: limits.memory: 2097152 bytes are less than a mirror.fetch.max_bytes of 4194304",
+                "f:3:10: limits.memory: 2097152 bytes is less than a mirror.fetch.max_bytes of \
+                 4194304",
             ],
         ),
         (
@@ -468,9 +476,10 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
                 "[listener]\nbind = \"10.0.0.1:9494\"\n[destination]",
             ),
             &[
-                "f:3:8: listener.bind: other machines can reach 10.0.0.1:9494 without TLS and login, \
-                 allowed: a loopback address, or this address together with [listener.tls] with a client_ca_file or with \
-                 [listener.sasl], or with insecure = true",
+                "f:3:8: listener.bind: other machines can reach 10.0.0.1:9494 without TLS and \
+                 authentication, allowed: a loopback address, or this address together with \
+                 [listener.tls] with a client_ca_file or with [listener.sasl], or with insecure = \
+                 true",
             ],
         ),
         (
@@ -605,7 +614,7 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
                 "[mirror.source]",
                 "policy.on_divergence = \"truncate\"\n[mirror.source]",
             ),
-            &["mirror.policy.on_divergence: \"truncate\" needs the table [destination.takeover]"],
+            &["mirror.policy.on_divergence: \"truncate\" requires [destination.takeover]"],
         ),
         (
             with(
@@ -614,7 +623,8 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
             ),
             &[
                 "destination.takeover.controllers: is missing",
-                "destination.takeover.broker_id: found -1 (integer), allowed: a node.id that no broker and no controller has",
+                "destination.takeover.broker_id: found -1 (integer), allowed: a node.id that no \
+                 broker or controller uses",
                 "destination.takeover.bind: found \"0.0.0.0:9095\", allowed: an IP address of this host",
             ],
         ),
@@ -647,7 +657,7 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
             with("[mirror.source]", "source = 1\n[mirror.sourc]"),
             &[
                 "f:7:10: mirror.source: found 1 (integer), allowed: a table",
-                "f:8:9: mirror.sourc: unknown key; did you mean source?",
+                "f:8:9: mirror.sourc: unknown setting; did you mean source?",
             ],
         ),
     ];
@@ -829,14 +839,14 @@ fn security_keys_must_belong_together() {
             security("protocol = \"SASL_SSL\"\nusername = \"x\"\npassword = \"hunter2\""),
             &[
                 "security.password_file: is missing",
-                "security.password: unknown key; did you mean password_",
+                "security.password: unknown setting; did you mean password_",
             ],
         ),
         (
             security(
                 "protocol = \"SASL_SSL\"\nusername = \"x\"\npassword_file = \"x\"\npassword_env = \"X\"",
             ),
-            &["security.password_env: password_file is also set, allowed: only one of both keys"],
+            &["security.password_env: password_file is also set, allowed: only one of the two"],
         ),
         (
             security(
@@ -854,7 +864,7 @@ fn security_keys_must_belong_together() {
                  oauth_extensions = [\"lkc-1\", \"auth=x\"]",
             ),
             &[
-                "oauth_token_file: oauth_token_url is also set, allowed: only one origin of tokens",
+                "oauth_token_file: oauth_token_url is also set, allowed: only one token source",
                 "oauth_extensions: found \"lkc-1\", allowed: name=value",
                 "oauth_extensions: found \"auth=x\", allowed: name=value",
             ],
@@ -871,7 +881,7 @@ fn security_keys_must_belong_together() {
         ),
         (
             port("[listener]\nbind = \"0.0.0.0:1\"\n[listener.sasl]\nusers_file = \"x\""),
-            &["other machines can reach 0.0.0.0:1 without TLS and login"],
+            &["other machines can reach 0.0.0.0:1 without TLS and authentication"],
         ),
         (
             port("[listener.tls]\n[listener.sasl]"),
@@ -943,7 +953,7 @@ fn init_without_a_person_says_what_is_missing_and_writes_nothing() {
             &file,
             &["--source", "s:1", "--source-security", "user=x"],
             1,
-            "user: unknown key",
+            "user: unknown setting",
         ),
     ] {
         let (found, said) = init(file, arguments);
@@ -966,9 +976,9 @@ fn init_names_the_errors_of_the_plain_try_and_of_the_try_with_tls() {
         .output()
         .unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
-    let (plain, tls) = said.split_once("a second try with TLS").expect(&said);
+    let (plain, tls) = said.split_once("a second attempt with TLS").expect(&said);
     assert!(
-        plain.contains("does not answer as a Kafka broker"),
+        plain.contains("does not respond to Kafka requests"),
         "{said}"
     );
     assert!(

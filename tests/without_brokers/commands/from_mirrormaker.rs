@@ -111,11 +111,15 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
             "interval",
         ),
         ("replication.factor = -1", Nowhere, "factor"),
-        ("tasks.max = 2", Harmless, "tasks.max: truemirror needs no"),
+        (
+            "tasks.max = 2",
+            Harmless,
+            "tasks.max: truemirror does not use",
+        ),
         (
             "offset.storage.replication.factor = 1",
             Harmless,
-            "no Kafka Connect",
+            "does not use Kafka Connect",
         ),
         (
             "checkpoints.topic.replication.factor = 1",
@@ -147,7 +151,7 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
         (
             "consumer.auto.offset.reset = latest",
             Warning,
-            "not the key",
+            "does not use this key",
         ),
         (
             "eu.ssl.keystore.type = JKS",
@@ -174,13 +178,17 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
             Warning,
             "only from keys",
         ),
-        (SECRET, Warning, "line 5 has no key of Kafka"),
+        (SECRET, Warning, "line 5 is not a Kafka setting"),
         (
             "replication.factor = 0",
             Refusal,
             "line 5: replication.factor",
         ),
-        ("replication.factor = 2 # two", Refusal, "a comment behind"),
+        (
+            "replication.factor = 2 # two",
+            Refusal,
+            "a trailing comment",
+        ),
         (
             "eu->us.enabled = \"true\"",
             Refusal,
@@ -218,7 +226,7 @@ async fn a_key_of_a_connector_is_taken_or_named() {
             Warning,
             "one list",
         ),
-        ("enabled", json!(false), Warning, "not enabled"),
+        ("enabled", json!(false), Warning, "disabled connector"),
         (
             "topics exclude",
             json!(SECRET),
@@ -305,7 +313,7 @@ async fn a_refusal_of_a_file_names_its_cause() {
         (String::new(), "it is empty"),
         (
             STANDALONE.replace("=Mirror", "=\"Mirror"),
-            "connector.class must have no quote",
+            "connector.class must not contain quotes",
         ),
         (
             STRIMZI.replacen(": ", ":\u{a0}", 1),
@@ -343,7 +351,7 @@ async fn a_refusal_of_a_file_names_its_cause() {
             "limit of 1024 documents",
         ),
         (STRIMZI.repeat(4000), "larger than 1 MiB"),
-        (STRIMZI.repeat(2), "the key is there twice"),
+        (STRIMZI.repeat(2), "duplicate key"),
         (
             STRIMZI.replace("sourceCluster: eu", "sourceCluster: ue"),
             "sourceCluster is \"ue\"",
@@ -351,7 +359,7 @@ async fn a_refusal_of_a_file_names_its_cause() {
         (format!("{STANDALONE}name=second"), "holds one connector"),
         (
             DEDICATED.replace("->", " -> "),
-            "line 4 has no key of Kafka",
+            "line 4 is not a Kafka setting",
         ),
     ] {
         expect(&[&text], &[], Refusal, wanted).await;
@@ -389,12 +397,12 @@ async fn a_pair_names_what_it_does_not_take() {
     expect(&[&two_ways], &pair, Warning, "us->eu.topics: not taken").await;
 
     let latest = format!("{DEDICATED}eu.consumer.auto.offset.reset = latest");
-    expect(&[&latest], &pair, Warning, "a pair copies all records").await;
+    expect(&[&latest], &pair, Warning, "a pair mirrors all records").await;
     expect(
         &[DEDICATED],
         &["--pair", "us,eu"],
         Refusal,
-        "write --pair eu,us",
+        "use --pair eu,us",
     )
     .await;
 }
@@ -403,11 +411,15 @@ async fn a_pair_names_what_it_does_not_take() {
 async fn a_value_that_a_flag_replaces_is_named() {
     let text = format!("{DEDICATED}topics = a");
     for (argument, part, wanted) in [
-        ("--topics=b", Warning, "topics: --topics replaces its value"),
+        (
+            "--topics=b",
+            Warning,
+            "topics: --topics overrides its value",
+        ),
         (
             "--destination=127.0.0.1:1",
             Warning,
-            "us.bootstrap.servers: --destination replaces its value",
+            "us.bootstrap.servers: --destination overrides its value",
         ),
         (
             "--pair=lyon,us",

@@ -42,7 +42,7 @@ fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection
             "clusters =",
             from,
             1,
-            "mm2.properties: it has no key clusters",
+            "mm2.properties: it has neither MirrorMaker 2's clusters setting",
         ),
         (
             "b->a.enabled = true",
@@ -60,9 +60,14 @@ fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection
             "b.bootstrap.servers = b",
             from,
             1,
-            "give the addresses with --destination",
+            "specify the addresses with --destination",
         ),
-        ("topics = (?!x).*", from, 1, "name the topics with --topics"),
+        (
+            "topics = (?!x).*",
+            from,
+            1,
+            "specify the topics with --topics",
+        ),
         (
             "a.security.protocol = SASL_SSL\na.sasl.mechanism = NTLM",
             from,
@@ -73,7 +78,7 @@ fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection
             "",
             &format!("--source PLAINTEXT://{address} --source-security protocol=SSL"),
             2,
-            "--source: PLAINTEXT:// in front of an address contradicts the protocol SSL",
+            "--source: the PLAINTEXT:// prefix of an address contradicts the protocol SSL",
         ),
     ] {
         let arguments: Vec<&str> = arguments.split(' ').collect();
@@ -112,7 +117,7 @@ fn a_self_signed_certificate_is_explained() {
         assert_eq!(code, Some(1), "{said}");
         for wanted in [
             "is self-signed",
-            "must hold this certificate itself",
+            "must contain the certificate itself",
             "SHA-256 fingerprint",
             "ca_file=FILE",
         ] {

@@ -48,13 +48,13 @@ fn many_topics(state: &str, reason: Option<&str>) -> Vec<DescribedMirrorTopic> {
 async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_silent() {
     let mut listeners = Listeners::default();
     for (eu, contact, offers_switch) in [
-        (json!({ "answers": true }), "eu ANSWERS", true),
+        (json!({ "answers": true }), "eu IS STILL REACHABLE", true),
         (
             json!({ "answers": false, "is_hindered": true }),
-            "eu IS ALIVE",
+            "eu IS STILL UP",
             true,
         ),
-        (json!({}), "It is unknown whether eu answers", true),
+        (json!({}), "truemirror cannot tell whether eu is up", true),
         (json!({ "answers": false }), "eu does not answer", false),
     ] {
         let topics = many_topics("FAILED", Some("the logs differ"));
@@ -85,7 +85,7 @@ async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_
         let confirmed = run(server, "failover --mirror eu-to-us --all --yes").await;
         assert!(confirmed.stderr.starts_with(facts), "{confirmed:?}");
         assert!(
-            confirmed.stderr.contains("Start no client"),
+            confirmed.stderr.contains("Do not start clients"),
             "{confirmed:?}"
         );
     }
@@ -100,7 +100,7 @@ async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_t
 
     assert_eq!(outcome.code, 1, "{outcome:?}");
     for words in [
-        "t104-0 and 95 more are STOPPING: waiting for the last records of eu\n",
+        "t104-0 and 95 more are STOPPING: waiting for the remaining records from eu\n",
         "run: truemirror failover --to us --topics 't1.*' --yes --abandon-source\n",
     ] {
         assert_eq!(outcome.stderr.matches(words).count(), 1, "{outcome:?}");
@@ -150,8 +150,8 @@ async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
         .await
         .stderr;
 
-    assert!(facts.contains("With --abandon-source it loses"), "{facts}");
-    assert!(!facts.contains("copies the last records"), "{facts}");
+    assert!(facts.contains("With --abandon-source, you lose"), "{facts}");
+    assert!(!facts.contains("catches up first"), "{facts}");
 }
 
 #[tokio::test]
@@ -191,9 +191,9 @@ async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
         assert_eq!(outcome.code, 0, "{outcome:?}");
         assert_eq!(
             outcome.stdout,
-            "us is active already for 1 topic, so there is nothing to do.\n\
+            "us is already active for 1 topic, so there is nothing to do.\n\
              To make eu active instead, run: truemirror switch --to eu\n\
-             The address of us, as truemirror uses it: bootstrap.servers=us-1:9092,us-2:9092\n"
+             truemirror connects to us with bootstrap.servers=us-1:9092,us-2:9092\n"
         );
     }
 }
@@ -227,7 +227,9 @@ async fn a_cause_for_which_the_switch_waits_is_no_warning() {
 
     assert_eq!((outcome.code, outcome.stderr.as_str()), (0, ""));
     assert!(
-        outcome.stdout.contains("has to wait: no copy yet"),
+        outcome
+            .stdout
+            .contains("Not ready to switch yet: no copy yet"),
         "{outcome:?}"
     );
 }

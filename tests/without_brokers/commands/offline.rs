@@ -70,7 +70,7 @@ fn a_wrong_file_is_named_and_exits_with_78() {
         (format!("{oauth}\noauth_token_file = 'gone'"), gone),
         (
             format!("{oauth}\noauth_token_command = ['./words']"),
-            "no program",
+            "not an executable program",
         ),
         (
             format!("{endpoint}\noauth_client_secret_file = 'gone'"),
@@ -78,7 +78,7 @@ fn a_wrong_file_is_named_and_exits_with_78() {
         ),
         (
             format!("{kerberos}\nkerberos_keytab_file = 'words'"),
-            "words is no keytab",
+            "words is not a keytab",
         ),
     ] {
         assert_checked(dir.path(), &tables, "", 78, part);

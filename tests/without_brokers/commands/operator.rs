@@ -47,7 +47,7 @@ pub(super) struct Script {
 pub(super) struct Scripted(pub(super) Arc<Mutex<Script>>);
 
 impl Scripted {
-    /// Notes what was asked, and answers for the topics: whose name begins with "bad" is refused.
+    /// Notes what was asked, and answers for the topics: whose name begins with "bad" is rejected.
     fn topics(
         &self,
         asked: String,
@@ -346,7 +346,7 @@ async fn three(listeners: &mut Listeners) -> (SocketAddr, Scripted) {
             jobs: vec![DescribedMirrorJob {
                 name: "groups".into(),
                 last_success_ms: 1_000,
-                error_message: Some("group g: refused".into()),
+                error_message: Some("group g: rejected".into()),
             }],
             ..mirror(
                 "east",
@@ -389,7 +389,8 @@ async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
     );
     assert_eq!(
         table[3].join(" "),
-        "east orders 2 unknown unknown unknown unknown FAILED - changed by another writer at offset 7; waits for truemirror recover --mirror east --topics orders"
+        "east orders 2 unknown unknown unknown unknown FAILED - changed by another writer at \
+         offset 7; waiting for truemirror recover --mirror east --topics orders"
     );
     let rest: Vec<&str> = outcome.stdout.lines().skip(5).collect();
     assert_eq!(
@@ -398,19 +399,23 @@ async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
     );
     assert_eq!(
         rest[1],
-        "orders: configs set back at a switch or a failover: retention.ms=10, compression.type=(broker default)"
+        "orders: configs restored on switch or failover: retention.ms=10, compression.type=(broker \
+         default)"
     );
     assert_eq!(
         rest[2],
-        "orders: read-only while mirrored: an ACL denies Write to all users except super users"
+        "orders: read-only while mirrored: an ACL denies Write to all users except superusers"
     );
     assert_eq!(
         rest[3],
-        "mirror east: the source does not answer: connection refused"
+        "mirror east: the source is unreachable: connection refused"
     );
-    assert_eq!(rest[4], "mirror east, groups: group g: refused");
+    assert_eq!(rest[4], "mirror east, groups: group g: rejected");
     assert!(
-        rest[5].starts_with("process s2 did not answer, offsets of its partitions are missing: no truemirror answers at 127.0.0.1:"),
+        rest[5].starts_with(
+            "process s2 did not respond, so the offsets of its partitions are missing: cannot \
+             reach truemirror at 127.0.0.1:"
+        ),
         "{rest:#?}"
     );
     assert_eq!((rest.len(), outcome.stderr.as_str()), (6, ""), "{rest:#?}");
@@ -423,13 +428,13 @@ async fn describe_json_has_the_references_names_and_ours() {
     let outcome = run(server, "describe --mirror east --json").await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
     assert!(
-        outcome.stderr.starts_with("process s2 did not answer"),
+        outcome.stderr.starts_with("process s2 did not respond"),
         "{outcome:?}"
     );
     let found: Value = serde_json::from_str(&outcome.stdout).unwrap();
     let held = json!({"retention.ms": "10", "compression.type": null});
     let jobs =
-        json!([{"name": "groups", "lastSuccessMs": 1000, "errorMessage": "group g: refused"}]);
+        json!([{"name": "groups", "lastSuccessMs": 1000, "errorMessage": "group g: rejected"}]);
     let owned = |index: i32| {
         json!({
             "mirror": "east", "topic": "orders", "partition": index, "sourceOffset": 1500, "destinationOffset": 1400,
@@ -599,10 +604,11 @@ async fn each_topic_is_one_line_and_a_refusal_has_its_name_and_words() {
     assert_eq!(outcome.code, 1, "{outcome:?}");
     assert_eq!(
         outcome.stdout,
-        "bad-paused: REFUSED: MIRROR_TOPIC_ALREADY_PAUSED (140): the topic is paused; resume it first\n\
-         bad-words: REFUSED: TOPIC_ALREADY_IN_CLUSTER_MIRROR (138): west has it\n\
+        "bad-paused: REJECTED: MIRROR_TOPIC_ALREADY_PAUSED (140): the topic is paused; resume it \
+         first\n\
+         bad-words: REJECTED: TOPIC_ALREADY_IN_CLUSTER_MIRROR (138): west has it\n\
          orders: pausing\n\
-         mirror east: 1 topic pausing, 2 refused\n"
+         mirror east: 1 topic pausing, 2 rejected\n"
     );
     // Names need no look at what is there.
     assert_eq!(service.asked().len(), 1);
@@ -637,7 +643,8 @@ async fn a_dry_run_says_so_to_the_server_and_to_people() {
         (
             "stop --mirror m --topics a --dry-run",
             "a: would be stopped",
-            "To lose nothing if the source lives, run instead: truemirror switch --mirror m --topics a",
+            "To avoid data loss if the source is still up, run this instead: truemirror switch \
+             --mirror m --topics a",
         ),
         (
             "recover --mirror m --topics a --dry-run",
@@ -752,7 +759,7 @@ async fn a_stop_fails_if_the_server_does_not_confirm_that_it_raises_the_epochs()
     );
     let (warning, rest) = outcome.stderr.split_once('\n').unwrap();
     assert!(
-        warning.starts_with("WARNING: leader epochs: no forecast: "),
+        warning.starts_with("WARNING: leader epochs: no estimate is available: "),
         "{outcome:?}"
     );
     assert!(
@@ -800,7 +807,7 @@ async fn stop_without_a_terminal_needs_consent() {
     let (server, service) = listeners.start().await;
     let outcome = run(server, "stop --mirror east --topics orders").await;
     assert_eq!(outcome.code, 2, "{outcome:?}");
-    for part in ["one-way", "--yes", "It can lose", "pause is reversible"] {
+    for part in ["cannot be undone", "--yes", "You may lose", "use pause"] {
         assert!(outcome.stderr.contains(part), "{part} in {outcome:?}");
     }
     assert_eq!(service.asked(), Vec::<String>::new());
@@ -809,7 +816,9 @@ async fn stop_without_a_terminal_needs_consent() {
         (outcome.code, outcome.stdout.as_str()),
         (
             0,
-            "orders: stopping\nmirror east: 1 topic stopping; topics are writable when truemirror describe shows STOPPED\n"
+            "orders: stopping\n\
+             mirror east: 1 topic stopping; the topics are writable once truemirror describe shows \
+             STOPPED\n"
         )
     );
 }
@@ -883,9 +892,9 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
         ..SwitchResult::default()
     };
     for (verdicts, code, words) in [
-        ([&running, &moved], 0, "active already for 1 topic"),
-        ([&running, &due], 1, "the copy has not begun: orders"),
-        ([&due, &moved], 1, "the copy has not begun: orders"),
+        ([&running, &moved], 0, "already active for 1 topic"),
+        ([&running, &due], 1, "mirroring has not started: orders"),
+        ([&due, &moved], 1, "mirroring has not started: orders"),
     ] {
         service.0.lock().unwrap().verdicts = verdicts.map(Value::clone).into();
         let outcome = run(server, "switch --mirror east --all --dry-run").await;
@@ -925,7 +934,7 @@ async fn the_end_of_a_running_switch_waives_no_obstacle_of_the_next() {
     service.0.lock().unwrap().verdicts = vec![running.clone(), running, verdict(json!([obstacle]))];
     let outcome = run(server, "switch --mirror east --all --yes").await;
     assert_eq!(outcome.code, 1, "{outcome:?}");
-    let refusal = "the switch is refused: User:billing lacks Read";
+    let refusal = "the switch is blocked: User:billing lacks Read";
     assert!(outcome.stderr.contains(refusal), "{outcome:?}");
     assert_eq!(outcome.stderr.matches("billing").count(), 1, "{outcome:?}");
     let asked = service.asked();
@@ -960,7 +969,7 @@ async fn stop_asks_at_a_terminal() {
         drop(stdin);
         let shown = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(code), "{answer:?}: {shown}");
-        for part in ["one-way", "for 2 topics: orders, x", "Type yes"] {
+        for part in ["cannot be undone", "for 2 topics: orders, x", "Type yes"] {
             assert!(shown.contains(part), "{part} in {shown}");
         }
         assert_eq!(shown.contains("nothing was changed"), code == 1, "{shown}");
@@ -996,7 +1005,8 @@ async fn a_coordinator_that_loads_is_asked_again() {
     service.0.lock().unwrap().loading = usize::MAX;
     let outcome = run(server, "pause --mirror east --topics orders --timeout 5s").await;
     assert_eq!(outcome.code, 1);
-    let words = "mirror east: COORDINATOR_LOAD_IN_PROGRESS (14): the process that keeps the states of the mirror";
+    let words =
+        "mirror east: COORDINATOR_LOAD_IN_PROGRESS (14): the process that coordinates the mirror";
     assert!(outcome.stderr.starts_with(words), "{outcome:?}");
 }
 
@@ -1016,9 +1026,9 @@ async fn nobody_there_says_what_to_look_at() {
         let outcome = run(gone, arguments).await;
         assert_eq!(outcome.code, 1, "{arguments}: {outcome:?}");
         for part in [
-            format!("no truemirror answers at {gone}: cannot connect to 127.0.0.1"),
+            format!("cannot reach truemirror at {gone}: cannot connect to 127.0.0.1"),
             "refused".to_owned(),
-            "Check that the process runs".to_owned(),
+            "Check that the process is running".to_owned(),
             "--server HOST:PORT".to_owned(),
         ] {
             assert!(
@@ -1032,7 +1042,9 @@ async fn nobody_there_says_what_to_look_at() {
     let outcome = run(silent.local_addr().unwrap(), "list --timeout 1s").await;
     assert_eq!(outcome.code, 1);
     assert!(
-        outcome.stderr.contains("does not answer as a Kafka broker"),
+        outcome
+            .stderr
+            .contains("does not respond to Kafka requests"),
         "{outcome:?}"
     );
     assert!(outcome.stderr.contains("limits.connections"), "{outcome:?}");

@@ -57,7 +57,10 @@ fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
     };
     assert_eq!(load("ca_file = '''\nca.pem\n'''"), Ok("SSL"));
     let said = load("ssl.ca.location = 'ca.pem'").unwrap_err().to_string();
-    assert!(said.contains("has protocol, which is no key"), "{said}");
+    assert!(
+        said.contains("has protocol, which is not a Kafka setting"),
+        "{said}"
+    );
 }
 
 #[test]

@@ -136,7 +136,7 @@ async fn a_new_process_names_its_silent_source_and_not_the_destination() {
     })
     .await;
     assert!(
-        obstacles.contains("the source of mirror m has not answered"),
+        obstacles.contains("the source of mirror m has not responded"),
         "{obstacles}"
     );
 }

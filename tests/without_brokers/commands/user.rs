@@ -194,6 +194,6 @@ sys.exit(code)
     let seen = String::from_utf8(output.stderr).unwrap();
     assert_eq!(
         seen,
-        "Password: \r\nRepeat the password: \r\nthe two passwords differ\r\n"
+        "Password: \r\nRepeat the password: \r\nthe passwords do not match\r\n"
     );
 }

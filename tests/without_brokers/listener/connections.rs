@@ -322,7 +322,11 @@ fn hex(text: &str) -> Vec<u8> {
 /// Malformed frames: name, bytes, the reason that counts them, and what the log line must say.
 fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
     let wanted = [
-        ("negative_length", "negative_length", "-1 is no length"),
+        (
+            "negative_length",
+            "negative_length",
+            "invalid frame length -1",
+        ),
         (
             "oversized",
             "oversized",
@@ -330,18 +334,14 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
         ),
         ("tls_hello", "tls", "looks like TLS"),
         ("http_request", "http", "looks like HTTP"),
-        ("short_header", "header", "header does not read"),
+        ("short_header", "header", "cannot parse the request header"),
+        ("unknown_api_key", "unknown_api", "api key 32767 version 0"),
+        ("huge_metadata_array", "unknown_api", "api key 3 version 1"),
         (
-            "unknown_api_key",
-            "unknown_api",
-            "api key 32767 in version 0",
+            "long_client_id",
+            "header",
+            "cannot parse the request header",
         ),
-        (
-            "huge_metadata_array",
-            "unknown_api",
-            "api key 3 in version 1",
-        ),
-        ("long_client_id", "header", "header does not read"),
         (
             "long_software_name",
             "body",
@@ -363,7 +363,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
             "an empty frame",
             "00000000",
             "header",
-            "header does not read",
+            "cannot parse the request header",
         ),
         // ReadMirrorStates, header v2, mirror "x", an array of 2^32-2 topics.
         (
@@ -376,7 +376,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
             "a client id of length -2",
             "0000000b 0012 0000 00000003 fffe 78",
             "header",
-            "header does not read",
+            "cannot parse the request header",
         ),
         (
             "an over-long number of fields",
@@ -394,7 +394,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
             "ReadMirrorStates in version 1",
             "0000000b 0064 0001 00000002 000178",
             "unsupported_version",
-            "ReadMirrorStates (100) is not offered in version 1",
+            "ReadMirrorStates (100) version 1 is not supported",
         ),
     ] {
         let bytes = hex(&bytes.replace(' ', ""));
@@ -628,7 +628,7 @@ async fn twenty_pipelined_requests_are_all_answered_in_order() {
         if number == 7 {
             assert_eq!(answer.error_code, ErrorCode::REQUEST_TIMED_OUT);
             let words = answer.error_message.unwrap();
-            assert!(words.contains("no answer within 4s"), "{words}");
+            assert!(words.contains("no response within 4s"), "{words}");
             assert!(start.elapsed() >= LIMIT, "{:?}", start.elapsed());
         } else {
             assert_eq!(answer.error_code, ErrorCode::NONE);
@@ -819,7 +819,7 @@ async fn a_slow_reader_is_closed_at_the_deadline() {
     assert_eq!(listening.rejected()["slow_reader"], 1);
     let lines = listening.log.lines();
     assert!(
-        lines[0].contains("an answer was not read within 1s"),
+        lines[0].contains("the client did not read a response within 1s"),
         "{lines:#?}"
     );
 }

@@ -332,7 +332,7 @@ async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain_with_
         ] {
             let password = if password.is_empty() { "x" } else { password };
             let (code, answer) = secure.python(&[ca, mechanism, user, password]).await;
-            let wanted = serde_json::json!({"refused": 58, "words": "the login failed"});
+            let wanted = serde_json::json!({"refused": 58, "words": "authentication failed"});
             assert_eq!((code, answer), (Some(3), wanted), "{mechanism} {user}");
         }
     }
@@ -403,10 +403,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
         .connect(&security(Some(&strange)))
         .await
         .unwrap_err();
-    assert!(
-        refused.contains("does not trust the authority"),
-        "{refused}"
-    );
+    assert!(refused.contains("does not trust the CA"), "{refused}");
     assert_eq!(listening.rejected("tls_handshake"), 2);
 }
 
@@ -500,7 +497,7 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
         .connect(&any_host(foreign.ca_file()))
         .await
         .unwrap_err();
-    assert!(error.contains("not trusted here"), "{error}");
+    assert!(error.contains("untrusted CA"), "{error}");
 }
 
 #[tokio::test]
@@ -519,7 +516,7 @@ async fn a_certificate_of_the_listener_that_is_replaced_is_shown_to_the_next_who
         .logged_in("peter", PASSWORD, true)
         .await
         .unwrap_err();
-    assert!(error.contains("not trusted here"), "{error}");
+    assert!(error.contains("untrusted CA"), "{error}");
     std::fs::copy(other.ca_file(), listening.authority.ca_file()).unwrap();
     assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
 }
@@ -537,7 +534,7 @@ async fn plain_at_a_tls_listener_and_tls_at_a_plain_one_are_told_apart() {
     assert_eq!(secure.rejected("tls_handshake"), 1);
     let bare = Listening::start(Tls::No, patient()).await;
     let tls = bare.logged_in("peter", PASSWORD, true).await.unwrap_err();
-    assert!(tls.contains("does not speak TLS"), "{tls}");
+    assert!(tls.contains("does not use TLS"), "{tls}");
     assert_eq!(bare.rejected("tls"), 1);
 }
 

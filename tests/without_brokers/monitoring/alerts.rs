@@ -436,7 +436,7 @@ fn the_board_counts_no_partition_as_mirroring_while_a_cluster_is_silent() {
     let board: Value =
         serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
     let mut panels = board["panels"].as_array().unwrap().iter();
-    let panel = panels.find(|panel| panel["title"] == "Partitions that mirror");
+    let panel = panels.find(|panel| panel["title"] == "Partitions mirroring");
     let query = &panel.unwrap()["targets"][0]["expr"];
 
     let cases = [(1.0, 1.0, 1), (61.0, 1.0, 0), (1.0, 61.0, 0)];

@@ -94,6 +94,6 @@ fn program_fault(program: &str) -> Option<FileError> {
     };
 
     // The message does not quote the command: written as one word, it can have a secret.
-    let message = "the first word of oauth_token_command is no program that can be run";
+    let message = "the first element of oauth_token_command is not an executable program";
     (!is_found).then(|| FileError::of(message))
 }

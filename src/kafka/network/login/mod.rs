@@ -385,8 +385,8 @@ impl Login {
                 words: words.to_owned(),
             },
             Method::Kerberos(kerberos) => kerberos.failed(&format!(
-                "the broker refuses the ticket{words}: check its clock, its keytab and its rules \
-                 for names"
+                "the broker rejected the ticket{words}: check its clock, its keytab and its \
+                 principal mapping rules"
             )),
         }
     }

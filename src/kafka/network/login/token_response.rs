@@ -95,7 +95,7 @@ mod tests {
         let refused = read(401, r#"{"error":"invalid_client"}"#).unwrap_err();
         assert_eq!(
             refused,
-            "the token endpoint idp:443 refuses with 401 Unauthorized (invalid_client)"
+            "the token endpoint idp:443 rejected the request with 401 Unauthorized (invalid_client)"
         );
     }
 }

@@ -10,19 +10,19 @@ use super::needed::Extras;
 /// The flags of `check` about rights.
 #[derive(Clone, Debug, Default, Args)]
 pub struct GrantFlags {
-    /// Print only the commands that grant all rights of this configuration
+    /// Print only the commands that grant all permissions for this configuration
     #[arg(long = "grants", conflicts_with = "json")]
     pub only_grants: bool,
-    /// Also grant the rights for this work. The file of a pair gets them all without this flag
+    /// Also grant the permissions for these operations. A pair always gets all of them
     #[arg(long = "for", value_name = "WORK", value_delimiter = ',')]
     work: Vec<GrantPurpose>,
     /// Print only the commands for this cluster: its name, or source or destination
     #[arg(long, value_name = "SIDE", requires = "only_grants")]
     side: Option<String>,
-    /// The principal of truemirror, if brokers give it another name than its login
+    /// truemirror's principal, if the brokers map its username to a different one
     #[arg(long, value_name = "User:NAME", value_parser = principal, requires = "only_grants")]
     principal: Option<String>,
-    /// The client.properties of an administrator, for --command-config of the commands
+    /// An administrator's client.properties, used as --command-config in the printed commands
     #[arg(
         long,
         value_name = "FILE",
@@ -30,7 +30,7 @@ pub struct GrantFlags {
         requires = "side"
     )]
     admin_config: Option<String>,
-    /// Print the rights as the ACLs of a KafkaUser, because Strimzi removes all others
+    /// Print the permissions as KafkaUser ACLs, because Strimzi removes all others
     #[arg(long, requires = "only_grants", conflicts_with_all = ["principal", "admin_config"])]
     strimzi: bool,
 }
@@ -53,9 +53,7 @@ fn principal(text: &str) -> Result<String, &'static str> {
 
 /// The value of `--side` is neither a side nor the name of a cluster.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "--side {0}: allowed are source, destination and the names of the clusters of a single mirror"
-)]
+#[error("--side {0}: expected source, destination, or a cluster name if there is only one mirror")]
 pub struct UnknownSide(String);
 
 /// Which scripts to make.

@@ -7,6 +7,7 @@ mod rights;
 mod table;
 
 use std::fmt;
+use std::path::Path;
 
 use futures::future::join_all;
 use serde::Serialize;
@@ -16,7 +17,7 @@ use truemirror_domain::side::Side;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
-use truemirror_kafka::cluster::tools::{Grantee, Tools, quoted};
+use truemirror_kafka::cluster::tools::{Grantee, Tools, admin_file, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
@@ -59,9 +60,10 @@ pub(super) struct Script {
 impl Script {
     fn new(config: &Config, account: &Account<'_>, options: &GrantOptions) -> Self {
         let tools = account.tools();
-        let named = tools
-            .clone()
-            .with_names(options.principal.clone(), options.admin_file.clone());
+        let named = tools.clone().with_names(
+            options.principal.clone(),
+            script_admin_file(&tools, options),
+        );
         let mut commands = account.rights.commands(&named);
         commands.extend(grant_at_controllers(config, account, options));
 
@@ -77,13 +79,30 @@ impl Script {
             principal: named.own_principal(),
             shortcut: None,
             missing: Rights::default(),
-            command_config: tools.admin_file().map(str::to_owned),
+            command_config: named.admin_file().map(str::to_owned),
             commands,
         }
     }
 }
 
-/// The command for the login of a takeover at the controllers, if that is another principal.
+/// Programs pipe the script into a shell, so its default stays the released one, which is named
+/// after the address. The file that `init` asks for is used if only that one exists.
+fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
+    if options.admin_file.is_some() {
+        return options.admin_file.clone();
+    }
+
+    let usual = tools.admin_file()?;
+    let released = admin_file(None, tools.server());
+    let has_only_usual = Path::new(usual).exists() && !Path::new(&released).exists();
+    Some(if has_only_usual {
+        usual.to_owned()
+    } else {
+        released
+    })
+}
+
+/// The command for the credentials of a takeover at the controllers, if that is another principal.
 fn grant_at_controllers(
     config: &Config,
     account: &Account<'_>,
@@ -101,7 +120,8 @@ fn grant_at_controllers(
         ..account.endpoint
     };
     let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.name], &["--cluster"]);
-    let at_brokers = account.tools().with_names(None, options.admin_file.clone());
+    let file = script_admin_file(&account.tools(), options);
+    let at_brokers = account.tools().with_names(None, file);
     let command = grant(at_brokers.clone().with_login(controllers.secured()));
     (command != grant(at_brokers)).then_some(command)
 }
@@ -110,12 +130,17 @@ impl fmt::Display for Script {
     /// A heading that a shell takes for a comment, and the commands.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = &self.cluster;
-        write!(f, "# Paste this to grant all rights at {cluster}")?;
-        f.write_str("\n# Strimzi removes such ACLs: use check --grants --strimzi there")?;
+        write!(
+            f,
+            "# Run these commands to grant all permissions on {cluster}"
+        )?;
+        f.write_str(
+            "\n# Strimzi removes manually created ACLs: with Strimzi, use check --grants --strimzi",
+        )?;
         if let Some(file) = self.command_config.as_deref().map(quoted) {
             write!(
                 f,
-                "\n# First copy the client.properties of its administrator to {file}"
+                "\n# First save an administrator's client.properties as {file}"
             )?;
         }
         write!(f, "\n\n{}", self.commands.join("\n"))
@@ -191,15 +216,11 @@ fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Opt
     }
 
     let tools = account.tools();
-    let Some(usual_file) = tools.admin_file() else {
-        return Some(format!("grant the rights: {command} | sh -e"));
+    let Some(file) = tools.admin_file().map(quoted) else {
+        return Some(format!("grant the permissions: {command} | sh -e"));
     };
-    let file = name.map_or_else(
-        || quoted(usual_file),
-        |name| quoted(&format!("{name}-admin.properties")),
-    );
     Some(format!(
-        "grant the rights, with the client.properties of an administrator as {file}:\n\
+        "save an administrator's client.properties as {file}, and grant the permissions:\n\
          {command} --admin-config {file} | sh -e"
     ))
 }
@@ -218,9 +239,10 @@ pub struct Grants {
 /// The note that stands in place of the script of a cluster with IAM.
 fn policy_note(cluster: &str, rights: &[String]) -> String {
     format!(
-        "{cluster} gets no commands: with IAM a policy grants the rights. Allow \
-         kafka-cluster:Connect, and the actions for these rights (docs/reference/permissions.md \
-         lists them):\n  {}",
+        "{cluster} uses IAM, so grant the permissions in a policy instead. Allow \
+         kafka-cluster:Connect and the actions for these operations (see \
+         docs/reference/permissions.md):\n  \
+         {}",
         rights.join("\n  ")
     )
 }
@@ -243,7 +265,7 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
         match outcome {
             Ok(connected) => reached.push((account.endpoint, connected)),
             Err(error) => notes.push(format!(
-                "the commands assume that {} has Kafka 4.0 or later and an authorizer: {}",
+                "the commands assume that {} runs Kafka 4.0 or later with an authorizer: {}",
                 account.cluster(),
                 error.found
             )),
@@ -282,7 +304,7 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
 
         if let Some(connected) = connection(reached, &account) {
             if observed::has_no_authorizer(connected).await {
-                notes.push(format!("{cluster} has no authorizer and needs no commands"));
+                notes.push(format!("{cluster} has no authorizer and needs no ACLs"));
                 continue;
             }
             if observed::missing(connected, &account.rights)
@@ -290,9 +312,9 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
                 .is_empty()
             {
                 notes.push(format!(
-                    "{cluster} shows no missing right. If it has \
-                     allow.everyone.if.no.acl.found=true, do not run its commands: they would \
-                     lock out other clients"
+                    "no permissions are missing on {cluster}. If it has \
+                     allow.everyone.if.no.acl.found=true, do not run its commands: they would lock \
+                     out other clients"
                 ));
             }
         }
@@ -303,7 +325,7 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
         }
 
         let spec = account.rights.strimzi_spec();
-        scripts.push(format!("---\n# For the KafkaUser at {cluster}\n{spec}"));
+        scripts.push(format!("---\n# For the KafkaUser on {cluster}\n{spec}"));
         if grant_at_controllers(config, &account, options).is_some() {
             notes.push(format!(
                 "the user of [destination.takeover.security] also needs ClusterAction on {cluster}"
@@ -335,7 +357,7 @@ mod tests {
         assert!(lines.all(|line| line.starts_with(start)), "{printed:?}");
         assert_eq!(printed.notes.len(), 1, "{printed:?}");
         for words in [
-            "the destination 127.0.0.1:1 gets no commands: with IAM a policy grants",
+            "the destination 127.0.0.1:1 uses IAM, so grant the permissions in a policy",
             "\n  allow Alter, DescribeConfigs on the cluster in the IAM policy",
         ] {
             assert!(printed.notes[0].contains(words), "{printed:?}");

@@ -95,7 +95,7 @@ impl Rights {
         for ((kind, scope), bits) in self.essential() {
             let resource = match (kind, scope) {
                 (Kind::Cluster, _) => "the cluster".to_owned(),
-                (_, Scope::All) => format!("each {}", kind.name()),
+                (_, Scope::All) => format!("every {}", kind.name()),
                 (_, Scope::Prefix(prefix)) => format!("{} {}*", kind.name(), in_prose(prefix)),
                 (_, Scope::Name(name)) => format!("{} {}", kind.name(), in_prose(name)),
             };
@@ -120,7 +120,7 @@ impl Rights {
         });
         let mut kinds: Vec<&str> = kinds.collect();
         kinds.dedup();
-        format!("rights on {}", kinds.join(", on "))
+        format!("permissions on {}", kinds.join(", on "))
     }
 
     /// The part of a `KafkaUser` that grants these rights, as YAML.

@@ -111,11 +111,12 @@ pub const RIGHTS: &[Right] = &[
         source: &[DESCRIBE],
         destination: &[READ],
     },
-    // Describe shows the ACLs and the SCRAM users of applications.
+    // Describe shows the ACLs and the SCRAM users of applications. DescribeConfigs shows
+    // allow.everyone.if.no.acl.found, on which the meaning of these ACLs depends.
     Right {
         when: When::Always,
         on: Resource::Cluster,
-        source: &[DESCRIBE],
+        source: &[DESCRIBE, DESCRIBE_CONFIGS],
         destination: &[DESCRIBE_CONFIGS],
     },
     Right {

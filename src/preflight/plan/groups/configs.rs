@@ -64,7 +64,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
             }
             (Ok(_), None) => {
                 let message = format!(
-                    "{} is older than Kafka 4.0 and has no configs of groups",
+                    "{} is older than Kafka 4.0 and does not support group configs",
                     destination.name()
                 );
                 rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
@@ -88,7 +88,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
 
 /// The row of a group whose configs a cluster does not show.
 fn unreadable_row(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal) -> Row {
-    let message = format!("at the {}: {refusal}", connected.cluster.side());
+    let message = format!("on the {}: {refusal}", connected.cluster.side());
     if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
         return pair.row(WHAT, group, Action::Unknown).remark(message);
     }

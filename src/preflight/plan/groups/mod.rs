@@ -30,7 +30,8 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
 /// Says in the row of each group where it goes on after the repairs.
 fn add_moved_groups(pair: &Pair<'_>, moved: &MovedGroups, rows: &mut Vec<Row>) {
     let mut without_row = moved.places.clone();
-    let words = |places: &[String]| format!("after the repair it goes on at {}", places.join(", "));
+    let words =
+        |places: &[String]| format!("after the repair, it resumes at {}", places.join(", "));
 
     for row in rows.iter_mut() {
         if let Some(places) = without_row.remove(row.name.as_str()) {
@@ -49,12 +50,12 @@ fn add_moved_groups(pair: &Pair<'_>, moved: &MovedGroups, rows: &mut Vec<Row>) {
             let grant = pair.destination.tools.grant(&["Read"], &["--group", group]);
             let row = pair.row(offsets::WHAT, &**group, Action::ByHand);
             rows.push(row.remark(format!(
-                "if it reads a topic that is repaired, it can skip records; {grant}"
+                "if it consumes a topic that is repaired, it may skip records; {grant}"
             )));
         }
     }
     if let Some(unknown) = &moved.unknown {
-        let message = format!("groups that lose a commit by a repair: {unknown}");
+        let message = format!("groups whose offsets a repair would reset: {unknown}");
         rows.push(pair.note(offsets::WHAT, Action::Unknown, message));
     }
 }

@@ -134,7 +134,7 @@ pub(super) async fn rows(
         logs(&destination.cluster, copies.clone(), destination.time_limit).await;
     for (leader, error) in silent_leaders {
         let message = format!(
-            "ends of logs at broker {leader} of {}: {}",
+            "end offsets on broker {leader} of {}: {}",
             pair.destination.name(),
             chain(&error)
         );
@@ -242,7 +242,7 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                     }
                 }
                 Err(code) => {
-                    let mut remark = format!("at {}: {code}", pair.source.name());
+                    let mut remark = format!("on {}: {code}", pair.source.name());
                     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
                         let command = connected.tools.grant(&["Describe"], &["--group", &group]);
                         remark = format!("{remark}; {command}");
@@ -303,7 +303,7 @@ fn group_row(
     let offsets = match destination.map(|group| &group.offsets) {
         Some(Ok(offsets)) => offsets,
         Some(Err(code)) => {
-            return Some(row(Action::Unknown).remark(format!("at {cluster}: {code}")));
+            return Some(row(Action::Unknown).remark(format!("on {cluster}: {code}")));
         }
         None => &no_offsets,
     };
@@ -340,19 +340,19 @@ fn group_row(
     let mut remarks = Vec::new();
     if !going_back.is_empty() {
         remarks.push(format!(
-            "{} of them go back to the end of the records that both clusters have",
+            "{} of them are rewound to the point where the clusters diverged",
             going_back.len()
         ));
     }
     if limited > 0 {
         remarks.push(format!(
-            "{limited} of them limited to the current end of the copies; they follow as the copies \
-             grow"
+            "{limited} of them are capped at the current end offsets, and advance as records are \
+             mirrored"
         ));
     }
     if ahead > 0 {
         remarks.push(format!(
-            "{ahead} offsets stay: they are higher at {cluster}"
+            "{ahead} offsets are kept because they are higher on {cluster}"
         ));
     }
 
@@ -361,8 +361,8 @@ fn group_row(
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),
         (committed, _) if is_active => Some(row(Action::Leave).remark(format!(
-            "{committed} offsets differ, but the group has members at {cluster}, so run \
-             leaves its offsets alone"
+            "{committed} offsets differ, but the group has active members on {cluster}, so they \
+             are not synced"
         ))),
         (committed, _) => Some(
             row(Action::Commit)
@@ -408,8 +408,8 @@ mod tests {
                 "beyond the copy",
                 &[40, 5000],
                 None,
-                "commit 2 offsets 1 of them limited to the current end of the copies; they follow \
-                 as the copies grow",
+                "commit 2 offsets 1 of them are capped at the current end offsets, and advance as \
+                 records are mirrored",
             ),
             ("there", &[40, 50], Some(("Empty", &[40, 50])), ""),
             ("there, cut", &[40, 5000], Some(("Empty", &[40, 100])), ""),
@@ -417,20 +417,20 @@ mod tests {
                 "somebody read on",
                 &[40, 50],
                 Some(("Empty", &[40, 60])),
-                "leave  1 offsets stay: they are higher at the destination",
+                "leave  1 offsets are kept because they are higher on the destination",
             ),
             (
                 "both",
                 &[40, 50],
                 Some(("", &[10, 60])),
-                "commit 1 offsets 1 offsets stay: they are higher at the destination",
+                "commit 1 offsets 1 offsets are kept because they are higher on the destination",
             ),
             (
                 "members",
                 &[40, 50],
                 Some(("Stable", &[10, 20])),
-                "leave  2 offsets differ, but the group has members at the destination, so run \
-                 leaves its offsets alone",
+                "leave  2 offsets differ, but the group has active members on the destination, so \
+                 they are not synced",
             ),
         ];
         for (what, source, here, wanted) in cases {

@@ -28,7 +28,9 @@ impl Connector {
         notes: &mut Notes,
     ) -> Result<Option<Self>, String> {
         if class.contains(|c: char| c.is_whitespace() || "\"'{".contains(c)) {
-            return Err("connector.class must have no quote, comment or placeholder".to_owned());
+            return Err(
+                "connector.class must not contain quotes, comments or placeholders".to_owned(),
+            );
         }
 
         // Kafka Connect also takes a class without its package, and without this word.

@@ -88,7 +88,11 @@ impl Converted {
         let flow = connector.flow();
         for (name, Joined { value, is_disputed }) in keys {
             if name.contains("->") {
-                notes.warn(&name, "not taken, because only mm2.properties has keys with a flow, and a connector ignores them");
+                notes.warn(
+                    &name,
+                    "ignored, because only mm2.properties supports settings with a flow prefix; a \
+                     connector ignores them too",
+                );
                 continue;
             }
 
@@ -108,7 +112,7 @@ impl Converted {
             if differs && is_security {
                 notes.warn(
                     &key,
-                    "the connectors differ in it, and a cluster gets only one value",
+                    "the connectors have different values, and a cluster can have only one",
                 );
             } else if differs {
                 self.disputed.insert(key.clone());
@@ -122,7 +126,7 @@ impl Converted {
         if is_disputed || own_value.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
             notes.warn(
                 &enabled,
-                "truemirror run also copies for a connector that is not enabled",
+                "truemirror run also mirrors for a disabled connector",
             );
         }
         Ok(())
@@ -191,7 +195,10 @@ fn add_group_keys(
         let is_equal = keys.get(&name).map(|own| own.value == joined.value);
         if name.contains("group") {
             if is_equal == Some(false) {
-                notes.mention(&name, "the value of the MirrorCheckpointConnector wins");
+                notes.mention(
+                    &name,
+                    "the value of the MirrorCheckpointConnector takes precedence",
+                );
             }
             keys.insert(name, joined);
         } else if is_equal != Some(true) || joined.is_disputed {
@@ -201,7 +208,7 @@ fn add_group_keys(
                 Weight::Warning => notes.warn(
                     &name,
                     "the MirrorCheckpointConnector has its own value, but that of the \
-                     MirrorSourceConnector counts",
+                     MirrorSourceConnector is used",
                 ),
             }
         }

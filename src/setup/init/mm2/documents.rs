@@ -71,7 +71,7 @@ impl Found {
         {
             let name = take_text(&mut value.take(), "/metadata/name").unwrap_or_default();
             let reason =
-                "this resource is not read, because it has no connector that truemirror replaces";
+                "this resource is ignored, because it has no connector that truemirror replaces";
             notes.warn(format!("{kind} {name}").trim_end(), reason);
         }
         Ok(())

@@ -78,7 +78,11 @@ pub(super) fn take_config(
     let fields = match value.pointer_mut(pointer).map(Value::take) {
         Some(Value::Object(fields)) => fields,
         Some(Value::Null) | None => return Ok(BTreeMap::new()),
-        Some(_) => return Err("config must have keys and values, not a text or a list".to_owned()),
+        Some(_) => {
+            return Err(
+                "config must be a map of keys and values, not a string or a list".to_owned(),
+            );
+        }
     };
 
     // For Kafka Connect, null is the same as no key.
@@ -87,7 +91,7 @@ pub(super) fn take_config(
         .map(|(key, field)| match text(&field) {
             Some(text) => Ok((key, text)),
             None => Err(format!(
-                "{key:?} has nested keys: write each key whole, with its dots"
+                "{key:?} has nested keys: write each key in full, with its dots"
             )),
         })
         .collect()
@@ -107,7 +111,7 @@ pub(super) fn note_rest(value: &Value, name: &str, path: &str, notes: &mut Notes
         Value::Null => {}
         _ if stops_connector(name, value) => notes.warn(
             path,
-            "the connector is stopped or paused, but truemirror run starts to copy at once",
+            "the connector is stopped or paused, but truemirror run starts mirroring immediately",
         ),
         _ if name == "heartbeatConnector" => notes.mention(path, NO_HEARTBEATS),
         _ if DEPLOYMENT.contains(&name) => notes.mention(path, NO_CONNECT),

@@ -121,9 +121,9 @@ impl Entry {
     pub(super) fn stray_text(&self) -> Option<&'static str> {
         let mut words = self.value().split_whitespace();
         if words.any(|word| word.starts_with('#') || word.starts_with("//")) {
-            Some("a comment behind a value is a part of the value: give it a line of its own")
+            Some("a trailing comment is part of the value: move it to its own line")
         } else if self.value().starts_with(['"', '\'', '“', '„', '‘']) {
-            Some("quotes are a part of the value: remove them")
+            Some("quotes are part of the value: remove them")
         } else {
             None
         }

@@ -120,7 +120,8 @@ impl<'f> FlowKeys<'f> {
             not_copied.push(TOPICS_EXCLUDE.to_owned());
             notes.warn(
                 &entry.key,
-                "truemirror applies this key, but MirrorMaker 4 ignores it and copies these topics",
+                "truemirror applies this setting, but MirrorMaker 4 ignores it and replicates \
+                 these topics",
             );
         }
 
@@ -222,7 +223,7 @@ impl<'f> FlowKeys<'f> {
         if self.flag(SYNC)? == Some(false) {
             notes.warn(
                 SYNC,
-                "truemirror copies all topic configs but those in mirror.topics.config_exclude",
+                "truemirror syncs all topic configs except those in mirror.topics.config_exclude",
             );
         }
 
@@ -241,7 +242,7 @@ impl<'f> FlowKeys<'f> {
             if self.flag(name)? == Some(false) {
                 notes.warn(
                     name,
-                    "truemirror always finds new topics and groups that match",
+                    "truemirror always discovers new topics and groups that match",
                 );
             }
         }
@@ -286,15 +287,15 @@ impl<'f> FlowKeys<'f> {
         })?;
         let (starts_at_end, reason) = match strategy.as_str() {
             "earliest" => return Ok(false),
-            _ if args.pair.is_some() => (false, "a pair copies all records, also the old ones"),
+            _ if args.pair.is_some() => (false, "a pair mirrors all records, including old ones"),
             "latest" => (
                 true,
-                "mirror.topics.start is \"latest\", so a new copy lacks all records from before \
-                 the first truemirror run, also those that MirrorMaker 2 has copied",
+                "mirror.topics.start is \"latest\", so a newly mirrored topic has no records from \
+                 before the first truemirror run, not even those that MirrorMaker 2 replicated",
             ),
             _ => (
                 false,
-                "truemirror copies all records, unless mirror.topics.start has a time",
+                "truemirror mirrors all records, unless mirror.topics.start is set to a time",
             ),
         };
         notes.warn(&entry.key, reason);
@@ -310,12 +311,12 @@ impl<'f> FlowKeys<'f> {
             Some(false) => notes.warn(
                 SYNC,
                 "it is false, and truemirror writes no checkpoints, so groups have no offsets \
-                 after a failover; to copy them, set mirror.groups.sync = true",
+                 after a failover; to sync them, set mirror.groups.sync = true",
             ),
             None if !groups.is_empty() => notes.mention(
                 SYNC,
-                "truemirror copies the offsets of groups, because it writes no checkpoints; \
-                 mirror.groups.sync = false switches this off",
+                "truemirror syncs consumer offsets instead of writing checkpoints; \
+                 mirror.groups.sync = false turns this off",
             ),
             _ => {}
         }
@@ -336,8 +337,8 @@ impl<'f> FlowKeys<'f> {
         let seconds = self.seconds(INTERVAL, notes)?;
         if let Some(seconds @ 2..) = seconds {
             let reason = format!(
-                "commits are copied only every {seconds} s, so a failover repeats more work. To \
-                 copy those of busy groups every second, remove mirror.groups.interval"
+                "consumer offsets are synced only every {seconds} s, so a failover reprocesses \
+                 more records. To sync active groups every second, remove mirror.groups.interval"
             );
             notes.warn(INTERVAL, &reason);
         }
@@ -349,12 +350,15 @@ impl<'f> FlowKeys<'f> {
 
         let syncs = self.flag(SYNC)?.unwrap_or(true);
         if args.copy_acls {
-            notes.mention(SYNC, "--copy-acls copies the ACLs, also those for Write");
+            notes.mention(
+                SYNC,
+                "--copy-acls syncs the ACLs, including those for Write",
+            );
         } else if syncs {
             notes.warn(
                 SYNC,
-                "MirrorMaker 2 copies ACLs. truemirror does so only with --copy-acls or \
-                 mirror.acls.include, and then also those for Write",
+                "MirrorMaker 2 syncs ACLs. truemirror does so only with --copy-acls or \
+                 mirror.acls.include, and then includes those for Write",
             );
         }
         Ok(())

@@ -62,7 +62,7 @@ pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input,
             }
             Content::Dedicated(_) => {
                 return Err(format!(
-                    "{name}: it has no {CLASS}, and only connectors can be joined; an \
+                    "{name}: it has no {CLASS}, and only connectors can be combined; an \
                      mm2.properties must be the only --from"
                 ));
             }
@@ -85,7 +85,7 @@ fn join(found: Found, notes: &mut Notes) -> Result<Input, String> {
             let subject = format!("tls and authentication of {}", login.alias);
             notes.warn(
                 &subject,
-                "the cluster has them twice, and only the later ones count",
+                "they are defined twice for the cluster, and only the last definition is used",
             );
         }
         logins.insert(login.alias.clone(), login);
@@ -156,10 +156,7 @@ fn content_of_properties(
             "the key"
         };
         let subject = format!("{shown} in {}", place(*line));
-        notes.warn(
-            &subject,
-            "a later line has the same key, and only its value counts",
-        );
+        notes.warn(&subject, "a later line has the same key and overrides it");
     }
     if !is_connector {
         return Ok(Content::Dedicated(Box::new(properties)));

@@ -18,7 +18,7 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Value>, String>
         for key in keys {
             notes.warn(
                 &key,
-                "an object has this key twice, and only the later value counts",
+                "an object has this key twice, and only the last value is used",
             );
         }
     }

@@ -8,8 +8,8 @@ use crate::init::notes::Notes;
 const LONGEST_WORD: usize = 30;
 
 /// The text of such a line can be a part of a secret, so only its number is named.
-pub(super) const DAMAGED: &str = "has no key of Kafka";
-pub(super) const MEND_LINE: &str = "correct it, or end the line before with a backslash";
+pub(super) const DAMAGED: &str = "is not a Kafka setting";
+pub(super) const MEND_LINE: &str = "correct it, or end the previous line with a backslash";
 
 /// The clusters of the file, and their roles in the configuration.
 pub(super) struct Roles<'a> {
@@ -44,7 +44,7 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
             Scope::WayBack => notes.add(
                 reason.weight,
                 key,
-                "not taken, because the way back of a pair has the settings of the way there",
+                "ignored, because both directions of a pair use the same settings",
             ),
             Scope::Elsewhere => {
                 notes.mention(key, "this configuration does not have that flow or cluster");

@@ -52,8 +52,8 @@ pub(super) fn import(file: &File, args: &InitArgs, notes: &mut Notes) -> Result<
     {
         let source = &pair.destination;
         return Err(format!(
-            "the flow is {source}->{target}, so --pair would give each cluster the name of the \
-             other: write --pair {source},{target}"
+            "the flow is {source}->{target}, so --pair would swap the cluster names: use --pair \
+             {source},{target}"
         ));
     }
 
@@ -92,8 +92,8 @@ fn aliases(file: &File) -> Result<Vec<&str>, String> {
 
     match aliases.len() {
         0 => Err(
-            "it has no key clusters with the aliases of MirrorMaker 2, and no connector.class; \
-             for the file of a client use --source-security properties_file=FILE"
+            "it has neither MirrorMaker 2's clusters setting nor connector.class; for a client \
+             properties file, use --source-security properties_file=FILE"
                 .to_owned(),
         ),
         1..=MOST_CLUSTERS => Ok(aliases),
@@ -159,13 +159,13 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], args: &InitArgs) -> Result<&'f st
 
     match (targets.as_slice(), &args.target) {
         (_, Some(requested)) => named(requested)
-            .ok_or_else(|| format!("no enabled flow copies to {requested}: {remedy}")),
+            .ok_or_else(|| format!("no enabled flow replicates to {requested}: {remedy}")),
         ([only], None) => Ok(*only),
         (_, None) => {
             let standby = args.pair.as_ref().and_then(|pair| named(&pair.destination));
             standby.ok_or_else(|| {
                 format!(
-                    "it copies to several clusters, and a configuration has one destination: \
+                    "it replicates to several clusters, but a configuration has one destination: \
                      {remedy}"
                 )
             })
@@ -200,8 +200,8 @@ fn note_other_flow(other: &FlowKeys<'_>, roles: &Roles<'_>, notes: &mut Notes) {
 
     let reason = match (is_reverse, roles.is_pair) {
         (true, true) => format!(
-            "this is the way back of the pair. Each topic is writable at one cluster at a time, \
-             first at {target}"
+            "this is the reverse direction of the pair. Each topic is writable on one cluster at a \
+             time, initially on {target}"
         ),
         (true, false) => format!(
             "{second_file}. Without --keep-prefix, truemirror mirrors a topic in one direction at \
@@ -352,10 +352,14 @@ mod tests {
     #[test]
     fn a_file_that_gives_no_mirror_is_refused_with_the_remedy() {
         for (more, target, wanted) in [
-            ("clusters=", None, "it has no key clusters"),
+            (
+                "clusters=",
+                None,
+                "it has neither MirrorMaker 2's clusters setting",
+            ),
             ("eu->us.enabled=false", None, "no flow is enabled"),
             ("enabled=true", None, "add --target with one of eu, us"),
-            ("", Some("eu"), "no enabled flow copies to eu"),
+            ("", Some("eu"), "no enabled flow replicates to eu"),
             (
                 "topics.exclude=(?!a).*",
                 None,

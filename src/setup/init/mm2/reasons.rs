@@ -5,9 +5,9 @@ use truemirror_config::is_security_key;
 
 use crate::init::notes::Weight::{self, Harmless, Warning};
 
-pub(super) const NO_CONNECT: &str = "truemirror needs no Kafka Connect";
+pub(super) const NO_CONNECT: &str = "truemirror does not use Kafka Connect";
 pub(super) const NO_HEARTBEATS: &str = "truemirror describe and the metrics show the lag";
-pub(super) const OVERRIDDEN: &str = "another key for the same setting wins";
+pub(super) const OVERRIDDEN: &str = "another key for the same setting takes precedence";
 const SAME_BYTES: &str = "truemirror copies the bytes of each record";
 
 const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
@@ -46,8 +46,9 @@ const REASONS: [(&[&str], Reason); 12] = [
     (
         &["security.protocol", "sasl", "ssl"],
         warning(
-            "truemirror reads the security of a cluster only from keys with its alias in front, \
-             such as ALIAS.security.protocol, or source.cluster.security.protocol in a connector",
+            "truemirror reads a cluster's security settings only from keys prefixed with its \
+             alias, such as ALIAS.security.protocol, or source.cluster.security.protocol in a \
+             connector",
         ),
     ),
     (
@@ -56,24 +57,24 @@ const REASONS: [(&[&str], Reason); 12] = [
     ),
     (
         &["filter.class"],
-        warning("truemirror runs no Java class; check include and exclude"),
+        warning("truemirror cannot run Java classes; check include and exclude"),
     ),
-    (&["class"], warning("truemirror runs no Java class")),
+    (&["class"], warning("truemirror cannot run Java classes")),
     (
         &["auto.offset.reset"],
         warning(
-            "this is not the key with which MirrorMaker 2 reads the source; to leave out old \
-             records, set mirror.topics.start",
+            "MirrorMaker 2 does not use this key for its source consumer; to skip old records, set \
+             mirror.topics.start",
         ),
     ),
     (
         &["checkpoints", "offset-syncs", "offset.lag.max"],
-        harmless("offsets are identical, so nothing translates them"),
+        harmless("offsets are identical, so they need no translation"),
     ),
     (&["heartbeats"], harmless(NO_HEARTBEATS)),
     (
         &["exactly.once", "isolation.level", "idempotence"],
-        harmless("truemirror always copies committed records, exactly once"),
+        harmless("truemirror always mirrors committed records, exactly once"),
     ),
     (
         &[
@@ -104,7 +105,9 @@ const REASONS: [(&[&str], Reason); 12] = [
             "sync.topic.acls.interval.seconds",
             "sync.topic.configs.interval.seconds",
         ],
-        harmless("truemirror has its own client and intervals; its configuration tunes them"),
+        harmless(
+            "truemirror has its own client and intervals, which you tune in its configuration",
+        ),
     ),
 ];
 
@@ -117,7 +120,10 @@ pub(super) fn reason(name: &str, value: Option<&str>) -> Reason {
     if name == "name" {
         harmless(NO_CONNECT)
     } else if name.ends_with(".converter") && !keeps_bytes {
-        warning("this converter no longer runs: consumers will get the bytes that the source has")
+        warning(
+            "this converter no longer runs: consumers will receive the original bytes from the \
+             source",
+        )
     } else if let Some((_, reason)) = REASONS.iter().find(|(words, _)| words.iter().any(has)) {
         *reason
     } else {

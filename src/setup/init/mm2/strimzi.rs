@@ -205,7 +205,10 @@ impl Resource {
             .all(|(field, _)| mirror.get(field).is_none())
         {
             let flow = format!("{}->{}", aliases.source, aliases.destination);
-            notes.mention(&flow, "a mirror without a sourceConnector copies nothing");
+            notes.mention(
+                &flow,
+                "a mirror without a sourceConnector replicates nothing",
+            );
         }
         for (field, role) in CONNECTORS {
             let Some(connector) = mirror.get_mut(field) else {
@@ -239,7 +242,7 @@ fn take_login(cluster: &mut Value, alias: &str, file: &Path, notes: &mut Notes) 
         Some(_) => {
             notes.warn(
                 &format!("authentication.type of {alias}"),
-                "init does not translate this type; give the login with --source-security or \
+                "init cannot convert this type; provide the credentials with --source-security or \
                  --destination-security",
             );
             None

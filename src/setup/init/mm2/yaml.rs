@@ -35,10 +35,10 @@ fn refusal(text: &str, error: &Error) -> String {
             format!("{place}: it is indented with a tab; use spaces")
         }
         _ if line.contains("{{") => {
-            format!("{place}: it is a template; give the output of helm template")
+            format!("{place}: it is a template; use the output of helm template")
         }
         (Error::DuplicateMappingKey { .. }, _) => {
-            format!("{place}: the key is there twice; two resources need a line --- between them")
+            format!("{place}: duplicate key; separate two resources with a --- line")
         }
         (Error::UnknownAnchor { .. }, _) => {
             format!("{place}: * refers to an unknown anchor; put a pattern in quotes")

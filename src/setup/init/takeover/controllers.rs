@@ -36,7 +36,7 @@ pub(super) async fn choose(
 ) -> Result<Option<Controllers>, InitError> {
     let name = &cluster.name;
     let flag = format!("{}-controllers", flag(name.side));
-    let question = format!("Controllers of {name} (host:port, more with commas)");
+    let question = format!("Controllers of {name} (host:port, comma-separated)");
 
     loop {
         let named = match (given.take(), prompt) {
@@ -67,8 +67,8 @@ pub(super) async fn choose(
                     continue;
                 }
                 print(&format!(
-                    "WARNING: this host does not reach the controllers of {name}. truemirror check \
-                     at {name} tests them\n"
+                    "WARNING: this host cannot reach the controllers of {name}. To test them, run \
+                     truemirror check at {name}\n"
                 ))?;
             }
         }
@@ -139,7 +139,7 @@ async fn find_stranger(
                 cluster_id: Some(id),
             }) if own_id != Some(&id) => {
                 return Ok(Some(format!(
-                    "{address} is a controller of another cluster than {name}"
+                    "{address} is a controller, but not of {name}"
                 )));
             }
             Ok(Node::Controller { .. }) => has_answer = true,
@@ -181,17 +181,19 @@ fn keeps_untested(
             return Ok(true);
         }
         let remedy = format!(
-            "\n  if the address is right, and only hosts at {name} reach it, add \
+            "\n  if the address is correct and only hosts at {name} can reach it, add \
              {}protocol=PROTOCOL",
             name.controllers().key_prefix
         );
         return Err(InitError::Unreachable { reason, remedy });
     };
 
-    let question = format!("Keep the addresses, because only hosts at {name} reach them?");
+    let question =
+        format!("Keep the addresses anyway, because only hosts at {name} can reach them?");
     let keeps = prompt.confirm(&question, "no")?;
     if keeps && !is_stated {
-        prompt.show("  controllers with TLS or a login need a file with these settings")?;
+        prompt
+            .show("  controllers that use TLS or authentication need a file with these settings")?;
         negotiation.ask_for_properties_file(prompt)?;
     }
     Ok(keeps)

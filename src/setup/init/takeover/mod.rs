@@ -18,8 +18,9 @@ use super::takeover_keys::TakeoverKeys;
 /// Far from the ids that brokers and controllers usually have.
 const FIRST_BROKER_ID: i32 = 900;
 
-pub(super) const BENEFIT: &str = "With the controllers, a repair cuts the log in place of \
-    copying the topic again, and old or transactional topics copy faster.";
+pub(super) const BENEFIT: &str = "With controller access, a repair truncates the log instead of \
+                                  mirroring the topic again, and old or transactional topics sync \
+                                  faster.";
 
 /// `None` if truemirror is to work without the controllers of this cluster.
 pub(super) async fn choose(

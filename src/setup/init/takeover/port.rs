@@ -41,25 +41,26 @@ pub(super) async fn require(
     let mut lacks = Vec::new();
     if keys.port.get("bind").is_none() {
         lacks.push(format!(
-            "must reach truemirror at {name}: add {flag} bind=IP:PORT"
+            "must be able to reach truemirror at {name}: add {flag} bind=IP:PORT"
         ));
     }
 
     if let Some(security) = known_security(cluster, &keys) {
         if security.has_tls && keys.tls.is_empty() {
             lacks.push(format!(
-                "use TLS among themselves: add {flag} tls.cert_file=FILE {flag} tls.key_file=FILE"
+                "use inter-broker TLS: add {flag} tls.cert_file=FILE {flag} tls.key_file=FILE"
             ));
         }
         if security.has_login && keys.sasl.is_empty() {
             lacks.push(format!(
-                "log in to each other: add {flag} sasl.username=NAME {flag} sasl.password_file=FILE"
+                "use inter-broker authentication: add {flag} sasl.username=NAME {flag} \
+                 sasl.password_file=FILE"
             ));
         }
     } else {
         lacks.push(format!(
-            "do not show {} the protocol that they use among themselves\n  it is {PROTOCOLS}: \
-             add {flag} {PROTOCOL_KEY}=PROTOCOL",
+            "do not allow {} to read their inter-broker protocol\n  \
+             it is {PROTOCOLS}: add {flag} {PROTOCOL_KEY}=PROTOCOL",
             cluster.principal
         ));
     }
@@ -89,7 +90,7 @@ pub(super) async fn ask(
 ) -> Result<Option<TakeoverKeys>, InitError> {
     let name = &cluster.name;
     prompt.show(&format!(
-        "  to use them, truemirror at {name} joins the brokers for a moment"
+        "  to use them, truemirror briefly joins {name} as a broker"
     ))?;
     let Some(security) = choose_security(cluster, &keys, prompt)? else {
         return Ok(None);
@@ -175,13 +176,13 @@ fn choose_security(
     }
 
     let name = &cluster.name;
-    let question =
-        format!("Protocol that the brokers of {name} use among themselves ({PROTOCOLS})");
+    let question = format!("Inter-broker security protocol of {name} ({PROTOCOLS})");
     let security = prompt.read(&question, None, broker_security)?;
     let question = "Is their sasl.mechanism.inter.broker.protocol PLAIN or SCRAM?";
     if security.has_login && !prompt.confirm(question, "yes")? {
         prompt.show(&format!(
-            "  truemirror can check no other login, so it works without the controllers of {name}"
+            "  truemirror supports no other inter-broker mechanism, so it will not use the \
+             controllers of {name}"
         ))?;
         return Ok(None);
     }
@@ -238,7 +239,7 @@ async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
             && let Some(cause) = handshake_fault(&server, &trust, address).await
         {
             return Err(Fault::Likely(format!(
-                "the brokers of {name} may refuse this certificate at {address}: {cause}"
+                "the brokers of {name} may reject this certificate at {address}: {cause}"
             )));
         }
     }

@@ -39,7 +39,7 @@ impl<'w> Operator<'w> {
             Box::pin(operator.await_equal_copies()).await;
             operator
                 .repeat_command(mirror, "describe", |shown: &Outcome| {
-                    shown.is_done() && !shown.output.contains("b: the source does not answer")
+                    shown.is_done() && !shown.output.contains("b: the source is unreachable")
                 })
                 .await;
         }

@@ -15,7 +15,7 @@ use crate::journey::statements::{findings, has_stopped, verdicts};
 use crate::journey::world::{Events, World};
 
 /// The words of the finding before and after a failover.
-const WARNING: &str = "can skip work";
+const WARNING: &str = "may skip work";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {

@@ -311,7 +311,7 @@ impl<'w> Operator<'w> {
             recovering.await;
         }
 
-        if reason.contains("lacks Create") {
+        if reason.contains("needs Create") {
             let destination = mirror.borrow().destination.clone();
             let mut state = destination.state();
             let is_whole = state
@@ -396,7 +396,7 @@ impl<'w> Operator<'w> {
         let outcome = self
             .repeat_command(mirror, "describe", Outcome::is_done)
             .await;
-        outcome.output.contains("no command says which is active")
+        outcome.output.contains("neither has been made active")
     }
 
     /// The time between two failovers.

@@ -223,7 +223,7 @@ impl Operator<'_> {
         }
 
         let deletes_at = named_in("--delete");
-        let asks_for_intent = text.contains("deleted on purpose");
+        let asks_for_intent = text.contains("deleted intentionally");
         let original = match usage {
             Usage::At(side) => Some(side),
             Usage::Stranded => Some(site),

@@ -36,7 +36,7 @@ enum Victim {
 fn has_given_up(outcome: &Outcome) -> bool {
     outcome
         .errors
-        .contains("the clients of mirrored topics stay at the source")
+        .contains("the clients of mirrored topics stay on the source")
 }
 
 fn switch_words(fences: bool) -> String {
@@ -132,7 +132,7 @@ impl<'w> Operator<'w> {
         let alarm = story.lines().find(|line| {
             line.contains("WARN")
                 && (line.contains("after the stop") || line.contains("after the switch"))
-                && (line.contains("the source got") || line.contains("the source has got"))
+                && line.contains("the source received")
         });
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
 
@@ -469,7 +469,7 @@ impl<'w> Operator<'w> {
             && !story.contains("a broker goes down")
             && !story.contains("a path is cut");
         assert!(
-            !is_clean || !story.contains("has not recorded the end of the copy"),
+            !is_clean || !story.contains("has not recorded its end offset"),
             "a switch stops before the state topic has the ends of the copies"
         );
 

@@ -148,8 +148,8 @@ impl Carrier {
             return Ok(());
         }
         if !self.is_current && !in_copies.is_empty() {
-            let message = "the state topic of the source cannot be read to its end, so no commit \
-                           is carried from a copy to its original";
+            let message = "cannot read the whole state topic on the source, so consumer offsets \
+                           are not synced from mirrored topics back to their originals";
             stats.note_retriable(message.to_owned());
             return Ok(());
         }
@@ -311,8 +311,9 @@ impl Carrier {
             .chain(groups.flat_map(|group| ["--group", group]))
             .collect();
         Some(format!(
-            "these groups read a copy at the source, and can skip records of its original if they \
-             move, because truemirror may not commit there: {}; {}",
+            "these groups consume a mirrored topic on the source, and may skip records if they \
+             move to the original, because truemirror is not authorized to commit their offsets \
+             there: {}; {}",
             abridged(&shown, SHOWN_NAMES),
             context.destination.tools().remedy(&["Read"], &resources)
         ))

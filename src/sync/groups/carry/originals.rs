@@ -241,7 +241,7 @@ impl Originals {
 
     fn note_unread(&self, copy: &TopicPartition, stats: &mut RoundStats) {
         if let Some(original) = self.of(copy) {
-            let message = format!("{original} cannot be compared with its copy at the source");
+            let message = format!("{original} cannot be compared with its copy on the source");
             stats.note_retriable(message);
         }
     }
@@ -255,13 +255,13 @@ impl Originals {
         }
 
         let cause = match hindrance {
-            Hindrance::LateStart => "began late, and lacks its first records",
+            Hindrance::LateStart => "is missing its oldest records",
             Hindrance::Differs => "differs from it",
         };
         warn!(
             mirror = %context.mirror, topic = %original.topic, partition = original.partition,
-            "the source's copy of this topic {cause}, so truemirror does not carry the commits of \
-             its groups. Start a group that moves here with auto.offset.reset=earliest"
+            "the source's copy of this topic {cause}, so truemirror does not sync its consumer \
+             offsets back. Start a group that moves here with auto.offset.reset=earliest"
         );
     }
 }

@@ -89,11 +89,11 @@ impl Topic {
             ),
             // The contact of the cluster reports that it is unreachable, once for all topics.
             StepError::Unreached(reason) => {
-                debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
+                debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic is waiting");
             }
             StepError::Waiting(reason) => {
                 if self.is_new_text(&reason) {
-                    info!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
+                    info!(mirror = %context.mirror, topic = %self.name, %reason, "topic is waiting");
                 }
             }
         }

@@ -123,7 +123,7 @@ async fn an_offset_in_records_that_replace_a_lost_tail_is_not_copied() {
     daemon.start_again();
     wait_in(&mut daemon, &topic, 0, "FAILED").await;
     stop_and_time(&mut daemon, &topic, 1).await;
-    (daemon.wait_logged(&["topic has its own configs again", &topic])).await;
+    (daemon.wait_logged(&["original topic configs restored", &topic])).await;
     // The group has never read the records from 50 to 99 of the copy.
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(40));
 }

@@ -137,11 +137,11 @@ async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
     for (controllers, found) in [
         (
             &*controller,
-            "truemirror can join the brokers as broker 900",
+            "truemirror can join the cluster as broker 900",
         ),
         (
             "127.0.0.1:1",
-            "no controller in destination.takeover.controllers answers",
+            "no controller in destination.takeover.controllers responded",
         ),
     ] {
         let text = text.set_list("destination.takeover.controllers", &[controllers]);

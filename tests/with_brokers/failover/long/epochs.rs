@@ -158,7 +158,7 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     let stop = ["stop", "--mirror", "test", "--all", "--raise-epochs"];
     let forecast = done(&mut daemon, &[&stop[..], &["--dry-run"]].concat()).await;
     for words in [
-        "would rise in 2 of 3 partitions",
+        "would be raised in 2 of 3 partitions",
         "single, partition 0: ",
         "one replica",
     ] {
@@ -202,7 +202,7 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
         wait_in(&mut daemon, topic, index, "STOPPED").await;
     }
     daemon
-        .wait_logged(&["leader epochs are not raised", "single", "one replica"])
+        .wait_logged(&["without raising the leader epochs", "single", "one replica"])
         .await;
     poll_until(
         "the leaders and the replica order are as before",

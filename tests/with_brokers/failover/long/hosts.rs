@@ -18,8 +18,8 @@ async fn three_hosts_go_on_without_a_path_and_fail_over() {
 
 async fn three_hosts() {
     let (source, destination) = tokio::join!(
-        KafkaCluster::start(ClusterOptions::new("hosts-eu")),
-        KafkaCluster::start(super::three_brokers("hosts-us"))
+        KafkaCluster::start(ClusterOptions::new("hosts-east")),
+        KafkaCluster::start(super::three_brokers("hosts-west"))
     );
     source.create_topic("orders", 6, 1, &[]).await;
     let guide = include_str!("../../../../docs/guide/hosts.md");
@@ -31,7 +31,7 @@ async fn three_hosts() {
     for id in 1..=3 {
         let host = Host::new(id).await;
         let own = authority.issue("host", &[&host.address]);
-        let mut tables = fill_in(tables, "kafka-1.us.example.org", &host.address);
+        let mut tables = fill_in(tables, "kafka-1.west.example.org", &host.address);
         for (name, path) in [
             ("tls.crt", own.cert_file),
             ("tls.key", own.key_file),

@@ -70,7 +70,7 @@ impl Site {
     async fn run(&mut self, line: &str, more: &[&str]) -> Output {
         let page = include_str!("../../../../docs/runbook/way-back.md");
         assert!(page.contains(line.trim_end_matches(" --yes")), "{line}");
-        let line = line.replace("eu-to-us", self.mirror);
+        let line = line.replace("east-to-west", self.mirror);
         let words: Vec<&str> = line
             .split(' ')
             .skip(1)
@@ -92,12 +92,12 @@ impl Site {
 
     /// True if the forecast says that a stop loses nothing.
     async fn loses_nothing(&mut self) -> bool {
-        let line = "truemirror failover --mirror eu-to-us --all --dry-run";
+        let line = "truemirror failover --mirror east-to-west --all --dry-run";
         self.run(line, &["--max-loss", "0"]).await.status.success()
     }
 
     async fn stop(&mut self) {
-        self.until("truemirror failover --mirror eu-to-us --all --yes", &[])
+        self.until("truemirror failover --mirror east-to-west --all --yes", &[])
             .await;
         self.until(DESCRIBE, &["3 STOPPED"]).await;
     }
@@ -151,7 +151,7 @@ impl Site {
 const CUTS: &str = "would REMOVE";
 const DELETES: &str = "would DELETE";
 
-const DESCRIBE: &str = "truemirror describe --mirror eu-to-us";
+const DESCRIBE: &str = "truemirror describe --mirror east-to-west";
 
 /// Producers end, then consumers. An operator resets a group while truemirror is down. Nothing is
 /// lost, and every offset arrives.
@@ -259,7 +259,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool;
     };
     let cuts = |site: &Site| {
         let words = [
-            "removes the records that only the destination has",
+            "truncating the records that exist only on the destination",
             "from_offset",
         ];
         site.daemon
@@ -275,7 +275,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool;
         assert!(!has("refused"), "{rows:#?}");
         ([has("truncate"), has("recreate")], format!("{rows:#?}"))
     } else {
-        let line = "truemirror start --mirror eu-to-us --all";
+        let line = "truemirror start --mirror east-to-west --all";
         let printed = poll_until("the dry run knows the records", async || {
             let output = to.run(line, &["--dry-run"]).await;
             let printed = text(&output.stdout) + &text(&output.stderr);
@@ -317,36 +317,36 @@ async fn assert_nothing_is_skipped(active: &Site, memory: &Memory) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn six_failovers_lose_no_record_and_misplace_no_group() {
-    let (mut eu, mut us) = tokio::join!(
-        Site::start("us-to-eu", three_brokers("long-eu")),
-        Site::start("eu-to-us", three_brokers("long-us"))
+    let (mut east, mut west) = tokio::join!(
+        Site::start("west-to-east", three_brokers("long-east")),
+        Site::start("east-to-west", three_brokers("long-west"))
     );
     let own = [
         ("retention.ms", "864000000"),
         ("max.message.bytes", "500000"),
     ];
-    eu.kafka.create_topic(TOPIC, PARTITIONS, 3, &own).await;
-    let configs = eu.configs().await;
+    east.kafka.create_topic(TOPIC, PARTITIONS, 3, &own).await;
+    let configs = east.configs().await;
     for (group, _) in GROUPS {
         let starts: Vec<_> = (0..PARTITIONS)
             .map(|partition| (TOPIC, partition, 0))
             .collect();
-        commit(&eu.kafka, group, &starts, "").await;
+        commit(&east.kafka, group, &starts, "").await;
     }
     let more = format!(
         "[mirror.groups]\ninterval = \"500ms\"\n[mirror.policy]\non_divergence = \"truncate\"\n\
          [destination.takeover]\ncontrollers = [{:?}]\nbroker_id = 900\nbind = \"127.0.0.1:{}\"\n",
-        us.kafka.controller(),
+        west.kafka.controller(),
         free_port()
     );
     let file = config(
-        &eu.kafka.bootstrap(),
-        &us.kafka.bootstrap(),
+        &east.kafka.bootstrap(),
+        &west.kafka.bootstrap(),
         &[TOPIC],
         &more,
     );
-    us.daemon = Some(Daemon::start(&file.set("mirror.name", "eu-to-us")));
-    us.until(DESCRIBE, &["3 MIRRORING"]).await;
+    west.daemon = Some(Daemon::start(&file.set("mirror.name", "east-to-west")));
+    west.until(DESCRIBE, &["3 MIRRORING"]).await;
 
     let memory = Arc::new(Memory::default());
     let start = |site: &Site| {
@@ -354,8 +354,8 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
         client.set("bootstrap.servers", site.kafka.direct_bootstrap());
         [Applications::producers, Applications::consumers].map(|start| start(&client, &memory))
     };
-    let mut active = &mut eu;
-    let mut passive = &mut us;
+    let mut active = &mut east;
+    let mut passive = &mut west;
     let mut applications = start(active);
     let mut before_way_back = BTreeSet::new();
     for failover in 1..=6 {

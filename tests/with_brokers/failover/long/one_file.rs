@@ -19,7 +19,7 @@ use crate::support::producer::records;
 use crate::support::security::{PASSWORD, with_sasl};
 use crate::support::steps::{arrives, end_of, grow, produce};
 
-const NAMES: [&str; 2] = ["eu", "us"];
+const NAMES: [&str; 2] = ["east", "west"];
 
 /// Runs a line in a shell. Both results have all that it printed.
 async fn try_line(directory: &Path, line: &str) -> Result<String, String> {
@@ -112,8 +112,8 @@ async fn set_up(directory: &Path, clusters: &[KafkaCluster; 2]) -> Vec<Daemon> {
     for words in ["init", "--grants", "check"] {
         let command = page.step(words).command;
         let line = command
-            .replace("kafka-eu:9093", &clusters[0].bootstrap())
-            .replace("kafka-us:9093", &clusters[1].bootstrap())
+            .replace("kafka-east:9093", &clusters[0].bootstrap())
+            .replace("kafka-west:9093", &clusters[1].bootstrap())
             .replace("properties_file=", "properties_file=$PWD/")
             .replace("canary", "'new-.*'");
         run(directory, &line).await;
@@ -131,7 +131,7 @@ async fn set_up(directory: &Path, clusters: &[KafkaCluster; 2]) -> Vec<Daemon> {
         daemons.extend([&file, &second].map(start));
     }
 
-    until_ready(directory, "eu", 1).await;
+    until_ready(directory, "east", 1).await;
     run(directory, "truemirror drill").await;
     daemons
 }
@@ -143,8 +143,8 @@ async fn one_file_survives_ten_switches_and_two_deaths() {
 
 async fn live() {
     let clusters: [KafkaCluster; 2] = tokio::join!(
-        KafkaCluster::start(secured("one-file-eu")),
-        KafkaCluster::start(secured("one-file-us"))
+        KafkaCluster::start(secured("one-file-east")),
+        KafkaCluster::start(secured("one-file-west"))
     )
     .into();
     clusters[0].create_topic("orders", 2, 3, &[]).await;

@@ -102,7 +102,7 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
     let (code, printed) = offline("verify", file.path(), &[]).await;
     assert_eq!(code, Some(1), "{printed}");
     for words in [
-        "finds no offset at the copy",
+        "finds no offset on the destination",
         "min.compaction.lag.ms guarantees",
         "mirror the topic again",
     ] {

@@ -342,7 +342,7 @@ async fn damaged(turn: &Turn, change: fn(&mut [u8])) -> Case {
         &[TestRecord::new("k", "damaged")],
     )
     .await;
-    case.fails("waits for truemirror recover").await;
+    case.fails("waiting for truemirror recover").await;
     case
 }
 

@@ -188,6 +188,6 @@ async fn check_says_that_a_schema_registry_does_not_start_on_a_copy() {
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
     std::fs::write(file.path(), text).unwrap();
     let (_, printed) = check(file.path(), &["--json"]).await;
-    let words = format!("schema registries and Kafka Connect do not start on them: {topic}");
+    let words = format!("schema registries and Kafka Connect cannot start on them: {topic}");
     assert!(printed.contains(&words), "{printed}");
 }

@@ -125,7 +125,7 @@ async fn of_file(
     let text = read_file(path).await?;
     // The parser's error can quote a secret.
     let file: CredentialsFile = serde_json::from_str(text.expose())
-        .map_err(|_| TokenError::Cloud("it is no JSON file with credentials".to_owned()))?;
+        .map_err(|_| TokenError::Cloud("it is not a JSON credentials file".to_owned()))?;
     let private_key = Secret::from(file.private_key);
     let client_secret = Secret::from(file.client_secret);
     let refresh_token = Secret::from(file.refresh_token);
@@ -140,7 +140,7 @@ async fn of_file(
                 "iss": file.client_email, "scope": SCOPE, "aud": url, "iat": now, "exp": end
             });
             let assertion = signed(unsigned(&header, &claims), &private_key).ok_or_else(|| {
-                TokenError::Cloud("its private_key is no RSA key in PKCS #8".to_owned())
+                TokenError::Cloud("its private_key is not an RSA key in PKCS #8".to_owned())
             })?;
             form(&[
                 ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
@@ -340,14 +340,14 @@ mod tests {
     async fn an_error_names_the_cause_and_no_secret() {
         let mock = Mock::start(&[(400, r#"{"error":"invalid_grant"}"#)]).await;
         for (file, wanted) in [
-            (json!("hush"), "no JSON file with credentials"),
+            (json!("hush"), "not a JSON credentials file"),
             (
                 json!({"type": "external_account"}),
                 "its type is \"external_account\"",
             ),
             (
                 json!({"type": "service_account", "private_key": "hush"}),
-                "no RSA key",
+                "not an RSA key",
             ),
             (
                 json!({"type": "authorized_user", "refresh_token": "hush"}),

@@ -64,7 +64,7 @@ mod tests {
             assert_eq!(cloud.environment, Environment::default());
             let error = cloud.token(mock::BROKER, mock::now()).await.unwrap_err();
             let error = chain(&error).to_string();
-            assert!(error.ends_with("is no URL of a token endpoint"), "{error}");
+            assert!(error.ends_with("is not a token endpoint URL"), "{error}");
         }
     }
 }

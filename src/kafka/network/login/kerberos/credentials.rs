@@ -50,7 +50,7 @@ impl Credentials {
         }
 
         let cause = if !proxies.is_empty() {
-            "truemirror uses no KDC proxy".to_owned()
+            "truemirror does not support KDC proxies".to_owned()
         } else if let Some(unread) = self.conf.unread.first() {
             unread.clone()
         } else {

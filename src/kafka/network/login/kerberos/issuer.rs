@@ -185,8 +185,8 @@ impl Search<'_> {
         }
 
         Err(NoTicket::Other(format!(
-            "the KDCs have passed the request for {service} on {MOST_REFERRALS} times: name the \
-             broker's realm in [domain_realm] of krb5.conf, and the way there in [capaths]"
+            "the KDCs referred the request for {service} {MOST_REFERRALS} times: set the broker's \
+             realm in [domain_realm] of krb5.conf, and the trust path in [capaths]"
         )))
     }
 

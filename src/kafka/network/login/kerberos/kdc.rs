@@ -108,7 +108,7 @@ impl Kdcs {
 
         let length = u64::from(stream.read_u32().await?);
         if length > LARGEST_BYTES {
-            return Err(io::Error::other("it is no KDC"));
+            return Err(io::Error::other("it is not a KDC"));
         }
 
         let mut response = Vec::new();

@@ -126,7 +126,7 @@ impl KeptTicket {
         Err(match &self.last_failure {
             Some(failure) => failure.reason.clone(),
             None => NoTicket::Other(
-                "the ticket has ended, or the broker has refused it on another connection"
+                "the ticket has expired, or the broker rejected it on another connection"
                     .to_owned(),
             ),
         })

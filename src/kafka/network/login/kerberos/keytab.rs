@@ -98,7 +98,7 @@ pub(super) fn account_of(
     if bytes.starts_with(&[5, 1]) {
         return Err("has the old format 0x501: write it again with ktutil".to_owned());
     }
-    let entries = read_entries(bytes).ok_or("is no keytab")?;
+    let entries = read_entries(bytes).ok_or("is not a keytab")?;
 
     let Some(newest) = best_match(&entries, principal, default_realm) else {
         let full_name = |entry: &Entry| format!("{}@{}", entry.name, entry.realm);
@@ -176,6 +176,6 @@ mod tests {
         );
         assert!(found(&usual, "a/h@S").ends_with("only of {\"a/h@R\"}"));
         assert!(found(&keytab(&[(1, 23, 16)]), "a/h").starts_with("needs a key"));
-        assert_eq!(found(&usual[..20], "a/h"), "is no keytab");
+        assert_eq!(found(&usual[..20], "a/h"), "is not a keytab");
     }
 }

@@ -107,10 +107,11 @@ impl MessageError {
                  trust need the same key"
             ),
             PREAUTH_FAILED | PREAUTH_REQUIRED | BAD_INTEGRITY => {
-                "the KDC has another key than the keytab: export the keytab again".to_owned()
+                "the key in the keytab does not match the KDC: export the keytab again".to_owned()
             }
             NEVER_VALID | TICKET_EXPIRED | TICKET_NOT_YET_VALID | CLOCK_SKEW => {
-                "the clocks of this host and of the KDC differ too much: set both".to_owned()
+                "the clock skew between this host and the KDC is too great: synchronize both clocks"
+                    .to_owned()
             }
             _ => format!("the KDC responds with error {code} of RFC 4120"),
         }
@@ -528,7 +529,7 @@ impl TicketRequest {
             client_name: reply.cname.0,
             client_realm: reply.crealm.0,
             sealed: reply.ticket.0,
-            session_key: session_key.ok_or_else(|| invalid("the session key is no AES key"))?,
+            session_key: session_key.ok_or_else(|| invalid("the session key is not an AES key"))?,
             lifetime: LIFETIME.min(lifetime.try_into()?),
         })
     }

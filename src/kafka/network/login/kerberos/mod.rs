@@ -90,7 +90,8 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>
         Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket"),
         // No login fails yet, so only this line tells the operator in time.
         Err(reason) if kept.is_valid_without_failure(now) => {
-            warn!(service, %reason, "cannot renew a Kerberos ticket; logins fail when it ends");
+            warn!(service, %reason, "cannot renew a Kerberos ticket; authentication will fail when \
+                                     it expires");
         }
         Err(reason) => debug!(service, %reason, "no new Kerberos ticket"),
     }
@@ -128,7 +129,7 @@ impl Kerberos {
 
     pub(super) fn failed(&self, why: &str) -> LoginError {
         LoginError::Message(format!(
-            "{MECHANISM} login as {} failed: {why}",
+            "{MECHANISM} authentication as {} failed: {why}",
             self.issuer.principal
         ))
     }

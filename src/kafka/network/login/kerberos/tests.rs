@@ -117,7 +117,7 @@ fn a_cut_or_damaged_keytab_causes_no_panic() {
     }
 
     let cut = keytab::account_of(&whole[..whole.len() - 1], CLIENT, None);
-    assert_eq!(cut.map(drop).unwrap_err(), "is no keytab");
+    assert_eq!(cut.map(drop).unwrap_err(), "is not a keytab");
 }
 
 // Only the bodies can be compared: the encryption of the proof beside them has random bytes.
@@ -151,7 +151,11 @@ fn each_refusal_names_its_remedy() {
         ("locked-principal", 18, "has locked this principal"),
         ("wrong-key", 24, "export the keytab again"),
         ("preauthentication-required", 25, "export the keytab again"),
-        ("wrong-clock", 37, "the clocks of this host and of the KDC"),
+        (
+            "wrong-clock",
+            37,
+            "the clock skew between this host and the KDC",
+        ),
     ] {
         let error = error_of(&request, &recorded(name));
         assert_eq!(error, MessageError::Refused(code), "{name}");

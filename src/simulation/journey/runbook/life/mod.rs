@@ -408,7 +408,7 @@ impl<'w> Life<'w> {
         let outcome = self.operator.follow_remedies(&self.attempts, usage).await;
         self.check();
         if let Err(findings) = &outcome {
-            if findings.contains("remove any ACL that denies a right") {
+            if findings.contains("remove any deny ACL, and sync") {
                 self.remove_forgotten_fences();
             }
             sleep(super::POLL_PAUSE * 3).await;

@@ -133,8 +133,13 @@ async fn the_way_back_after_a_failover_copies_only_the_difference() {
         .map(|row| row["remark"].as_str().unwrap())
         .collect();
     assert_eq!(words.len(), 2, "{plan:#?}");
-    assert!(words[0].contains("partition 0: run removes 70 records from offset 3000 to 3069"));
-    assert!(words[1].contains("partition 1: run removes 7 records from offset 3000 to 3006"));
+    assert!(
+        words[0]
+            .contains("partition 0: truemirror will remove 70 records from offset 3000 to 3069")
+    );
+    assert!(
+        words[1].contains("partition 1: truemirror will remove 7 records from offset 3000 to 3006")
+    );
 
     let mut back = Daemon::start(&text);
     for partition in 0..3 {
@@ -154,7 +159,7 @@ async fn the_way_back_after_a_failover_copies_only_the_difference() {
     eprintln!("{:#?}", back.log_lines_with(&["partitions given back"]));
     let cuts = back.log_lines_with(&[
         "WARN",
-        "removes the records that only the destination has",
+        "truncating the records that exist only on the destination",
         "from_offset",
     ]);
     assert_eq!(cuts.len(), 2, "{cuts:#?}");

@@ -74,7 +74,7 @@ async fn a_missing_right_and_a_shared_listener() {
 /// in other topics.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_who_cannot_describe_all_topics() {
-    const JOINS: &str = "truemirror can join the brokers";
+    const JOINS: &str = "truemirror can join the cluster";
     let turn = acls::guarded_pair().await;
     let brokers = turn.destination;
     let password = secret_file(brokers.directory(), PASSWORD);

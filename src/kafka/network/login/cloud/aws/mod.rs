@@ -46,7 +46,7 @@ pub(super) async fn token(
     let sts_region = login.sts_region.as_deref().unwrap_or(region);
     if !AwsLogin::is_region(sts_region) {
         return Err(TokenError::Cloud(
-            "awsStsRegion is no region, such as eu-west-1".to_owned(),
+            "awsStsRegion is not a region, such as eu-west-1".to_owned(),
         ));
     }
     let sts = sts_url(sts_region, environment);
