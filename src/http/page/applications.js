@@ -50,7 +50,7 @@ const partitionIndexes = ({ topic }) => [...new Set(Object.values(topic?.end_off
 /** @param {TopicRow} row */
 function copyInWords(row) {
   if (row.topic?.is_finished) return "finished";
-  if (row.topic?.active && !isCopiedHere(row)) return row.partitions.length ? "moved, not copied" : "not copied by this site";
+  if (row.topic?.active && !isCopiedHere(row)) return row.partitions.length ? "moved, no longer mirrored" : "not mirrored by this site";
 
   const worst = Object.keys(STATES).find((state) => row.partitions.some((one) => one.state === state));
   return element("span", { class: `word ${worst}` }, statesInWords(row.partitions));
@@ -73,7 +73,7 @@ function topicTable(rows, open, limit, server) {
     ["Topic", "title", ({ id, name }) => element("a", { href: "#", role: "button", "data-open": id, "aria-expanded": String(id === open) }, name)],
     ["Active cluster", "name", ({ topic }) => element("b", {}, topic ? (topic.active ?? "conflict") : "unknown")],
     ["Partitions", "figure", (row) => count(partitionIndexes(row).length || row.partitions.length || null)],
-    ["Copy", "name", copyInWords],
+    ["State", "name", copyInWords],
     ["Lag", "figure", (row) => (isCopiedHere(row) ? lagInWords(lagOf(row.partitions)) : "")],
     ["Moves with", "list", ({ name, set }) => listInWords(set.filter((other) => other !== name), 3)],
   ];
@@ -101,7 +101,7 @@ const readsOldCluster = ({ topics }) => topics.some(({ active, reads_on }) => ac
 
 /** Groups that have not moved with a topic come first. @param {Applications[]} applications @param {(mirror: string, topic: string) => boolean} isWanted @param {number} limit */
 function groupTable(applications, isWanted, limit) {
-  if (!applications.length) return [element("p", { class: "quiet" }, "The groups are not known yet.")];
+  if (!applications.length) return [element("p", { class: "quiet" }, "Loading consumer groups…")];
 
   const errors = applications.flatMap(({ errors }) => errors);
   const groups = applications.flatMap(({ mirror, groups }) => groups.filter(({ topics }) => topics.some(({ name }) => isWanted(mirror, name))));
@@ -114,7 +114,7 @@ function groupTable(applications, isWanted, limit) {
     ["Group", "title", ({ group }) => group.name],
     ["Topic", "list", ({ name }) => name],
     ["Active cluster", "name", ({ active }) => active ?? "not mirrored"],
-    ["Reads on", "name", ({ active, reads_on }) => reads_on && element("span", { class: active === reads_on ? null : "word late" }, reads_on)],
+    ["Consumes from", "name", ({ active, reads_on }) => reads_on && element("span", { class: active === reads_on ? null : "word late" }, reads_on)],
     ["Lag", "figure", ({ active, lag }) => active && count(lag)],
     ["Offsets on the other cluster", "name", ({ active, behind }) => active && (behind ? `${count(behind)} behind` : isKnown(behind) ? "in sync" : missing)],
     ["Members", "list", ({ group }) => membersInWords(group)],

@@ -2,17 +2,21 @@
 
 const CHART = { height: 132, left: 2, right: 2, top: 8, bottom: 20 };
 
-/** The next round number: the scale ends there. */
+/** A healthy lag is up to a second of traffic. Its scale covers at least this many seconds, so that such a lag looks small. */
+const LAG_SCALE_SECONDS = 5;
+
+/** The next round number: the scale ends there. It never ends below 100, so that a lag of one record looks small. */
 function roundUp(number) {
-  const unit = 10 ** Math.floor(Math.log10(Math.max(number, 1)));
+  const unit = 10 ** Math.floor(Math.log10(Math.max(number, 100)));
   return [1, 2, 5, 10].map((factor) => factor * unit).find((limit) => limit >= number);
 }
 
-const clock = (time, second) => `${new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23", timeZone: "UTC" })}Z`;
+const clock = (time, second) => new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23" });
 
 const FIGURES = {
   lag: {
     title: "Lag",
+    unit: "records",
     of: (sample) => sample.records,
     isMinimum: (sample) => sample.isMinimum,
     words: ({ records, isMinimum, seconds }) => {
@@ -22,6 +26,7 @@ const FIGURES = {
   },
   throughput: {
     title: "Throughput",
+    unit: "records/s",
     of: (sample) => sample.rate,
     isMinimum: () => false,
     words: ({ rate }) => (isKnown(rate) ? `${count(rate >= 10 ? Math.round(rate) : rate)} records/s` : "unknown"),
@@ -45,7 +50,8 @@ function chart(name, samples, kind, { hours, cursor, now, width, lag, whose }) {
   const x = (age) => (width - right - (age / span) * (width - left - right)).toFixed(1);
   const shown = samples.filter((one) => one.age <= span && figure.of(one) !== undefined);
   const highest = shown.reduce((most, one) => Math.max(most, figure.of(one) ?? 0), 0);
-  const limit = roundUp(highest);
+  const latestRate = shown.findLast((one) => isKnown(one.rate))?.rate ?? 0;
+  const limit = roundUp(Math.max(highest, kind === "lag" ? latestRate * LAG_SCALE_SECONDS : 0));
   const floor = height - bottom;
   const y = (value) => (floor - (value / limit) * (floor - top)).toFixed(1);
 
@@ -87,10 +93,12 @@ function chart(name, samples, kind, { hours, cursor, now, width, lag, whose }) {
     return svg("text", { x: x(age), y: height - 5, "text-anchor": anchor }, number ? timeOf(age) : "now");
   });
   const label = `${figure.title} of ${name}, last ${duration(span)}: ${words} ${when}, highest ${count(highest)}`;
+  // The top of the page has the current figures.
+  const reading = cursor === null ? null : [element("b", {}, words), ` ${when}`];
   return element(
     "figure",
     { class: "chart", "data-chart": name, "data-span": span },
-    element("figcaption", {}, element("span", {}, figure.title + whose), element("output", {}, element("b", {}, words), ` ${when}`)),
+    element("figcaption", {}, element("span", {}, `${figure.title}${whose} (${figure.unit})`), element("output", {}, reading)),
     svg(
       "svg",
       { viewBox: `0 0 ${width} ${height}`, width, height, role: "img", tabindex: "0", "aria-label": label },
@@ -102,7 +110,7 @@ function chart(name, samples, kind, { hours, cursor, now, width, lag, whose }) {
       line ? svg("text", { x: left, y: top + 12, class: "limit" }, count(limit)) : null,
       marks,
       // Without a word, a grey area looks like a high figure.
-      line ? null : svg("text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, "no figures"),
+      line ? null : svg("text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, "no data"),
     ),
   );
 }

@@ -1,7 +1,7 @@
-// Draws the clusters of each mirror or pair, with the lag, the age of the commits and the way to the other site. Must not ask for data.
+// Draws the clusters of each mirror or pair, with the throughput, the age of the consumer offsets and a link to the other site. Must not ask for data.
 
 /* exported otherPages, pictures */
-/* global areFinished, count, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
+/* global areFinished, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
 
 /** @param {Cluster} cluster @param {Verdict[]} both @param {boolean} hasConflict */
 function clusterBox(cluster, both, hasConflict) {
@@ -18,22 +18,21 @@ function clusterBox(cluster, both, hasConflict) {
     element("b", {}, cluster.name),
     element("span", {}, role),
     finished ? element("span", {}, plural(finished, "finished topic")) : null,
-    isDead ? element("span", {}, cluster.is_hindered ? "alive, but not usable" : "does not answer") : null,
+    isDead ? element("span", {}, cluster.is_hindered ? "up, but not accessible" : "unreachable") : null,
     nameOf(cluster) ? element("small", {}, listInWords(cluster.bootstrap_servers ?? [], 1)) : null,
   );
 }
 
 /** @param {Verdict} verdict @param {Cluster} left @param {Partition[]} partitions */
 function arrow(verdict, left, partitions) {
-  const { source, destination, rate, lag } = verdict;
+  const { source, destination, rate } = verdict;
   const { tone, word } = flowOf(verdict, partitions);
   return element(
     "div",
     { class: `flow ${tone}${source.name === left.name ? "" : " back"}` },
     element("b", {}, word),
     element("i", { role: "img", "aria-label": `from ${source.name} to ${destination.name}` }),
-    element("span", {}, `lag ${isKnown(lag) ? plural(lag, "record") : "unknown"}`),
-    isKnown(rate) && !isInterrupted(verdict) ? element("span", {}, `${count(rate)} records/s`) : null,
+    isKnown(rate) && !isInterrupted(verdict) ? element("span", {}, `${plural(rate, "record")}/s`) : null,
   );
 }
 
@@ -41,16 +40,16 @@ function arrow(verdict, left, partitions) {
 function commitAgeInWords(verdict) {
   const age = verdict.commit_age_seconds;
   const standby = nameOf(verdict.destination) ?? "the destination";
-  const commits = `The commits of groups at ${standby}`;
+  const commits = `Consumer offsets on ${standby}`;
 
   if (verdict.has_offsets_left_behind) return `Consumer offsets differ on ${standby} for groups that have not moved with their topics.`;
-  if (isKnown(age) && age > 0) return `${commits} are up to ${duration(age)} old. A failover repeats this work.`;
+  if (isKnown(age) && age > 0) return `${commits} are up to ${duration(age)} behind.`;
   // An age of 0 is the result of the last round, which says nothing about the time since an outage.
-  if (isKnown(age) && !isInterrupted(verdict)) return `${commits} are up to date.`;
+  if (isKnown(age) && !isInterrupted(verdict)) return `${commits} are in sync.`;
   if (!verdict.is_local && verdict.processes && !isInterrupted(verdict)) {
-    return `This site does not know the age of the commits at ${standby}. truemirror at ${standby} measures it: see its page.`;
+    return `To check the consumer offsets on ${standby}, open the status page at ${standby}.`;
   }
-  return `${commits} have an unknown age.`;
+  return `${commits} may be stale.`;
 }
 
 /** Any member of the Kafka group can name a page, so only a web address counts. @param {Process} process */
@@ -69,8 +68,8 @@ const isLoopback = ({ hostname }) => /^(127(\.\d+){3}|\[::1\]|localhost)$/.test(
 /** A link to the page of the other site, or else its host. @param {Verdict} local @param {Verdict} other */
 function otherPage(local, other) {
   const site = other.destination.name;
-  if (!other.processes) return `The host of truemirror at ${site} is unknown now.`;
-  if (!other.processes.length) return `truemirror at ${site} does not run, so it has no page.`;
+  if (!other.processes) return `The host of truemirror at ${site} is currently unknown.`;
+  if (!other.processes.length) return `truemirror at ${site} is not running, so its status page is unavailable.`;
 
   // A loopback address leads to the other site only if both sites share a host, and the browser has reached this page by loopback.
   const sharesHost = (/** @type {Process} */ { host_name }) => local.processes?.every((own) => own.host_name === host_name);
@@ -78,13 +77,13 @@ function otherPage(local, other) {
     const url = pageOf(process);
     if (!url || url.origin === location.origin) continue;
     if (!isLoopback(url) || (sharesHost(process) && isLoopback(location))) {
-      return [`The page of truemirror at ${site} is `, element("a", { href: `${url.origin}/` }, url.origin)];
+      return [`Status page at ${site}: `, element("a", { href: `${url.origin}/` }, url.origin)];
     }
   }
 
   const [first] = other.processes;
   const url = pageOf(first);
-  const page = url ? ` Its page opens only there, at ${url.origin}` : "";
+  const page = url ? ` Its status page is reachable only from that host, at ${url.origin}` : "";
   return `truemirror at ${site} runs on the host ${first.host_name ?? first.host}.${page}`;
 }
 
@@ -102,7 +101,7 @@ function picture(both, partitions) {
   const copying = hasConflict ? [] : both.filter(leads);
 
   const box = (/** @type {Cluster} */ cluster) => clusterBox(cluster, both, hasConflict);
-  const noArrow = element("div", { class: `flow ${hasConflict ? "bad" : "unsure"}` }, element("b", {}, hasConflict ? "conflict" : "not copying"));
+  const noArrow = element("div", { class: `flow ${hasConflict ? "bad" : "unsure"}` }, element("b", {}, hasConflict ? "conflict" : "not mirroring"));
   const flows = copying.length ? copying.map((one) => arrow(one, left, partitions)) : noArrow;
   return [
     element("div", { class: "clusters" }, box(left), element("div", { class: "flows" }, flows), box(right)),

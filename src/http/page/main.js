@@ -3,6 +3,8 @@
 const at = (id) => document.getElementById(id);
 const remedies = readRemedies(at("failures").textContent);
 
+const LOADING = at("news").textContent;
+
 /** The reader's choices; links carry them. */
 const choices = { topic: "", state: "", open: "", partition: "", hours: 6 };
 let [status, partitions, histories, observed] = [null, [], new Map(), new Map()];
@@ -11,7 +13,7 @@ let [now, heardAt, trouble] = [Date.now(), null, ""];
 const isPhone = () => innerWidth <= 640;
 let [listed, cursor, plan, shown] = [isPhone() ? 5 : 20, null, null, []];
 
-let [verdicts, verdictsDue] = [[], 0];
+let [verdicts, verdictsDue, isLoading] = [[], 0, true];
 let [applications, applicationsDue] = [[], 0];
 
 function readAddress() {
@@ -37,10 +39,11 @@ function renderAge() {
   const silence = heardAt === null ? null : (Date.now() - heardAt) / 1000;
   const isOld = Boolean(trouble) || silence > 30;
   document.body.classList.toggle("old", isOld && status !== null);
-  const words = !isOld ? (status ? "live" : "") : status ? `no answer for ${duration(silence)}` : "no answer";
+  const words = !isOld ? (status ? "live" : "") : status ? `disconnected for ${duration(silence)}` : "disconnected";
   show(at("age"), words);
-  const told = `${trouble || "no answer"}. ${status ? `The figures below are from ${clock(heardAt)}.` : "truemirror tells nothing yet."}`;
-  show(at("trouble"), isOld ? element("p", { class: "bad" }, `This page gets no answer: ${told}`) : null);
+  const told = `${trouble || "no response"}.${status ? ` The figures below are from ${clock(heardAt)}.` : ""}`;
+  show(at("trouble"), isOld ? element("p", { class: "bad" }, `This page cannot reach truemirror: ${told}`) : null);
+  if (!status) show(at("news"), isOld || !at("login").hidden ? null : LOADING);
 }
 
 function render() {
@@ -51,7 +54,7 @@ function render() {
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
   const obstacles = [...obstaclesOf(status, all, now, remedies, verdicts), ...findingsOf(verdicts)];
   const health = healthOf(status, all, verdicts, obstacles);
-  const news = worstNews(verdicts, all, obstacles.length);
+  const news = isLoading ? LOADING : worstNews(verdicts, all, obstacles.length);
   const site = status.mirrors[0]?.names.site;
   const atSite = site ? ` at ${site}` : "";
   document.body.dataset.health = health;
@@ -59,12 +62,13 @@ function render() {
   show(at("site"), `truemirror${atSite}`);
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("news"), news);
-  show(at("last-command"), lastCommandsInWords(verdicts));
+  show(at("last-command"), lastCommandsInWords(verdicts, now));
   show(at("clusters"), pictures(verdicts, all));
   show(at("headline"), headline(all, status, verdicts));
   const server = serverOf(status);
   show(at("notes"), notes(all, server), standingFences(status, all, server), otherPages(verdicts));
-  show(at("to-do"), toDo(all.filter((one) => !isInFinding(verdicts, "partition-failed", one)), obstacles, remedies, server));
+  const unreported = all.filter((one) => !isInFinding(verdicts, "partition-failed", one));
+  show(at("to-do"), toDo(unreported, obstacles, remedies, server) ?? element("p", { class: "quiet" }, isLoading ? LOADING : "No action needed."));
 
   const hasNoCopy = standsBy(status, all);
   for (const part of document.querySelectorAll("[data-of-copy]")) part.hidden = hasNoCopy;
@@ -75,8 +79,7 @@ function render() {
     button.setAttribute("aria-pressed", String(Number(button.dataset.hours) === choices.hours));
   }
 
-  const lag = wanted.length ? `; lag ${lagInWords(lagOf(wanted))}` : "";
-  show(at("summary"), `${plural(wanted.length, "partition")}${choices.topic ? ` of ${count(all.length)}` : ""}: ${statesInWords(wanted) || "none"}${lag}`);
+  show(at("summary"), choices.topic ? `Showing ${count(wanted.length)} of ${plural(all.length, "partition")}` : null);
   show(at("legend"), legend(wanted, choices.state));
   plan = layout(shown, at("map").clientWidth - 4);
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
@@ -110,7 +113,7 @@ async function ask(path) {
   const response = await fetch(path, { headers, cache: "no-store", signal: AbortSignal.timeout(15000) });
   at("login").hidden = response.status !== 401;
   if (response.status === 401) {
-    show(at("refused"), token ? "truemirror refuses this token." : null);
+    show(at("refused"), token ? "Invalid token." : null);
     return null;
   }
   if (!response.ok) throw new Error(`HTTP ${response.status}`);
@@ -134,6 +137,7 @@ async function pollVerdicts() {
   verdictsDue = Infinity;
   const report = await ask("api/v1/readiness").catch(() => null);
   verdicts = withRates(report?.mirrors ?? [], verdicts, begun);
+  isLoading = false;
   verdictsDue = begun + Math.min(15000, Math.max(3000, 10 * (performance.now() - begun)));
   if (status) takeStatus(status);
   render();

@@ -12,7 +12,7 @@ function clusterNames(verdicts, fits) {
 /** A site that cannot read the record of a command knows only that the clients have moved. @param {string} kind */
 const actInWords = (kind) => (kind === "move" ? "switch or failover" : kind);
 
-/** "us is active after the failover" @param {string} name @param {Verdict[]} verdicts */
+/** "west is active after the failover" @param {string} name @param {Verdict[]} verdicts */
 function activeInWords(name, verdicts) {
   const command = verdicts.find(({ last_command }) => last_command?.to === name)?.last_command;
   return `${name} is active${command ? ` after the ${actInWords(command.kind)}` : ""}`;
@@ -34,13 +34,13 @@ function silenceNews(verdicts) {
   const inUse = verdicts.filter((one) => one.pair || leads(one));
   const silent = clusterNames(inUse, (one) => one.answers === false && !one.is_hindered);
   if (!silent.length) return "";
-  if (silent.length > 1) return `${listInWords(silent, 2)} do not answer.`;
+  if (silent.length > 1) return `${listInWords(silent, 2)} are unreachable.`;
 
   const [name] = silent;
-  if (copying.some(({ source }) => source.name === name)) return `The active cluster ${name} does not answer.`;
-  if (!copying.some(({ destination }) => destination.name === name)) return `${name} does not answer.`;
+  if (copying.some(({ source }) => source.name === name)) return `The active cluster ${name} is unreachable.`;
+  if (!copying.some(({ destination }) => destination.name === name)) return `${name} is unreachable.`;
   const active = copying.length === 1 ? `${activeInWords(copying[0].source.name, copying)}. ` : "";
-  return `${active}The standby ${name} does not answer.`;
+  return `${active}The standby ${name} is unreachable.`;
 }
 
 /** The news about one direction in the order of urgency; false for each that does not apply. @param {Verdict} verdict @param {Partition[]} partitions */
@@ -52,43 +52,43 @@ function copyNews(verdict, partitions) {
   const are = (/** @type {number} */ number) => `${plural(number, "partition")} ${number > 1 ? "are" : "is"}`;
 
   return [
-    hindered !== undefined && `truemirror cannot use ${hindered.name}.`,
-    verdict.processes?.length === 0 && `truemirror does not run at ${standby}, so nothing is copied.`,
-    failed > 0 && `${are(failed)} FAILED at ${standby}.`,
-    hasFinding(verdict, "switch-runs") && `A switch to ${standby} is running.`,
-    underRepair > 0 && `${activeInWords(verdict.source.name, [verdict])}. The standby ${standby} is under repair.`,
-    byState.PAUSED > 0 && `${are(byState.PAUSED)} PAUSED at ${standby}.`,
-    has("obstacle") && `A switch to ${standby} would be refused.`,
-    hasFinding(verdict, "first-copy") && `The first copy to ${standby} is running.`,
+    hindered !== undefined && `truemirror cannot access ${hindered.name}.`,
+    verdict.processes?.length === 0 && `truemirror is not running at ${standby}, so nothing is being mirrored.`,
+    failed > 0 && `${are(failed)} FAILED on ${standby}.`,
+    hasFinding(verdict, "switch-runs") && `A switch to ${standby} is in progress.`,
+    underRepair > 0 && `${activeInWords(verdict.source.name, [verdict])}. The standby ${standby} is being repaired.`,
+    byState.PAUSED > 0 && `${are(byState.PAUSED)} PAUSED on ${standby}.`,
+    has("obstacle") && `A switch to ${standby} is blocked.`,
+    hasFinding(verdict, "first-copy") && `The initial sync to ${standby} is in progress.`,
     has("wait") && `The standby ${standby} is not ready yet.`,
-    flowOf(verdict, partitions).tone === "warn" && `The copy at ${standby} is behind.`,
-    hasOldCommits(verdict) && `The commits at ${standby} are up to ${duration(verdict.commit_age_seconds ?? 0)} old.`,
+    flowOf(verdict, partitions).tone === "warn" && `The standby ${standby} is lagging.`,
+    hasOldCommits(verdict) && `Consumer offsets on ${standby} are up to ${duration(verdict.commit_age_seconds ?? 0)} behind.`,
   ];
 }
 
 /** The second sentence of the headline, while the copy has no bad news. @param {Verdict[]} verdicts @param {Partition[]} partitions @param {number} tasks */
 function standbyNews(verdicts, partitions, tasks) {
   const written = verdicts.find((one) => hasFinding(one, "writes-after-stop"));
-  if (written) return `Producers have still written to ${written.source.name}.`;
+  if (written) return `${written.source.name} has received late writes.`;
   const unstarted = verdicts.find((one) => hasFinding(one, "no-process"));
-  if (unstarted) return `truemirror does not run at ${unstarted.destination.name}.`;
-  if (tasks) return `${plural(tasks, "task")} ${tasks > 1 ? "are" : "is"} open.`;
+  if (unstarted) return `truemirror is not running at ${unstarted.destination.name}.`;
+  if (tasks) return `${plural(tasks, "item")} ${tasks > 1 ? "need" : "needs"} attention.`;
 
   const copying = verdicts.filter(leads);
   if (copying.length !== 1) return "";
   const [verdict] = copying;
   const standby = verdict.destination.name;
-  if (flowOf(verdict, partitions).tone !== "good") return `No copy to ${standby} is known to run.`;
-  if (verdict.destination.active_topics > 0) return "The next switch would work.";
-  return lacksCommitAge(verdict) ? `Its records are copied to ${standby}.` : `The standby ${standby} is ready.`;
+  if (flowOf(verdict, partitions).tone !== "good") return `Mirroring to ${standby} could not be confirmed.`;
+  if (verdict.destination.active_topics > 0) return "Ready for the next switch.";
+  return lacksCommitAge(verdict) ? `Its records are being mirrored to ${standby}.` : `The standby ${standby} is ready.`;
 }
 
 /** The headline: at most two short sentences. @param {Verdict[]} verdicts @param {Partition[]} partitions @param {number} tasks */
 function worstNews(verdicts, partitions, tasks) {
-  if (!verdicts.length) return "The state of the clusters is not known yet.";
+  if (!verdicts.length) return "The state of the clusters is unknown.";
   if (areFinished(verdicts) && !tasks) return "Mirroring is finished.";
   const conflict = verdicts.find((one) => hasFinding(one, "conflict"));
-  if (conflict) return `Conflict: ${clusterNames([conflict], () => true).join(" and ")} have both taken over.`;
+  if (conflict) return `Conflict: ${clusterNames([conflict], () => true).join(" and ")} are both active.`;
 
   const copying = verdicts.filter(leads);
   const ranked = copying.flatMap((one) => copyNews(one, partitions).map((text, rank) => ({ text, rank })));
@@ -96,16 +96,20 @@ function worstNews(verdicts, partitions, tasks) {
   if (bad) return bad;
 
   const active = clusterNames(verdicts, (one) => one.active_topics > 0);
-  if (!active.length) return `No topic is copied yet. ${standbyNews(verdicts, partitions, tasks)}`.trim();
+  if (!active.length) return `No topics are being mirrored yet. ${standbyNews(verdicts, partitions, tasks)}`.trim();
 
   const roles = active.length > 1 ? sharesInWords(active, verdicts) : activeInWords(active[0], verdicts);
   return `${roles}. ${standbyNews(verdicts, partitions, tasks)}`.trim();
 }
 
-/** The line below the headline. It stays while the headline has worse news. @param {Verdict[]} verdicts */
-function lastCommandsInWords(verdicts) {
+/** The line below the headline. It stays while the headline has worse news. @param {Verdict[]} verdicts @param {number} now */
+function lastCommandsInWords(verdicts, now) {
   const commands = verdicts.flatMap((one) => one.last_command ?? []);
-  const sentences = commands.map(({ kind, to, time }) => `The last ${actInWords(kind)} to ${to} was at ${time}.`);
+  const sentences = commands.map(({ kind, to, time }) => {
+    const age = duration(Math.max(0, now - Date.parse(time)) / 1000);
+    const localTime = new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
+    return `The last ${actInWords(kind)} to ${to} was ${age} ago (${localTime}).`;
+  });
   return [...new Set(sentences)].sort().join(" ");
 }
 
@@ -114,21 +118,21 @@ function otherSiteInWords(verdicts) {
   const copying = verdicts.filter((one) => !one.is_local && leads(one) && !isInterrupted(one));
   return copying.flatMap(({ destination, partitions }) => {
     const states = partitions ? countsInWords(partitions.by_state) : "unknown";
-    return states ? `Partitions at ${destination.name}: ${states}.` : [];
+    return states ? `Partitions on ${destination.name}: ${states}.` : [];
   });
 }
 
 /** The loss of a failover now, in a sentence for each mirror that copies. @param {Verdict[]} verdicts */
 function lossInWords(verdicts) {
-  if (!verdicts.length) return "The loss of a failover is not known yet.";
+  if (!verdicts.length) return "The potential data loss is not known yet.";
 
   // A conflict has no standby to fail over to. Its finding counts the records of both clusters.
   const inConflict = verdicts.filter((one) => hasFinding(one, "conflict")).flatMap(({ mirror, pair }) => [mirror, pair]);
   const copying = verdicts.filter((one) => leads(one) && !inConflict.includes(one.mirror));
   const sentences = copying.map(({ source, loss }) => {
     const name = copying.length > 1 ? source.name : (nameOf(source) ?? "the source");
-    const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} died now`;
-    return `${when}, ${loss?.text ?? "an unknown number of records"} would be missing.`;
+    const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} went down now`;
+    return `${when}, ${loss?.text ?? "an unknown number of records"} would be lost.`;
   });
   return sentences.join(" ");
 }

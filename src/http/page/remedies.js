@@ -7,7 +7,7 @@ function readRemedies(markdown) {
   return new Map([...sections].map(([, code, cause, remedy]) => [code, { cause, remedy }]));
 }
 
-const remedyOf = (one, rows) => rows.get(one.reason_code) ?? { cause: "", remedy: "follow the reason" };
+const remedyOf = (one, rows) => rows.get(one.reason_code) ?? { cause: "", remedy: "fix the reported cause" };
 
 /** True if the repair of the partition goes on without an operator. */
 const isUnderRepair = (one) => one.state === "FAILED" && Boolean(one.under_repair);
@@ -37,15 +37,15 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
   const add = (words, remedy, isBad = false, about = {}) => all.push({ words, remedy, isBad, about });
   const error = (cluster) => (cluster.last_error ? `: ${cluster.last_error}` : "");
   const silence = (cluster) =>
-    isKnown(cluster.last_contact_seconds) ? `has not answered for ${duration(cluster.last_contact_seconds)}` : "has not answered yet";
+    isKnown(cluster.last_contact_seconds) ? `has not responded for ${duration(cluster.last_contact_seconds)}` : "has not responded yet";
   const { destination, group } = status;
-  if (status.state_topic_error) add(status.state_topic_error, "remove the cause now, before you need a failover. Test the topic: `truemirror check`", true);
+  if (status.state_topic_error) add(status.state_topic_error, "fix the cause now, before you need a failover. Test the topic: `truemirror check`", true);
   // The verdicts of a pair have a finding for a silent cluster, with the same remedy at both sites.
   const isSilentInPair = (verdict, side) => Boolean(verdict?.pair) && verdict.is_local && verdict[side].answers === false;
   if (!answers(destination) && !verdicts.some((one) => isSilentInPair(one, "destination"))) {
     add(
-      `This process copies nothing: ${status.mirrors[0]?.names.destination ?? "the destination"} (${serversInWords(destination)}) ${silence(destination)}${error(destination)}.`,
-      "the copy goes on when the cluster answers. Test the brokers and the network: `truemirror check`",
+      `This process is not mirroring: ${status.mirrors[0]?.names.destination ?? "the destination"} (${serversInWords(destination)}) ${silence(destination)}${error(destination)}.`,
+      "mirroring resumes when the cluster is reachable. Test the brokers and the network: `truemirror check`",
       true,
     );
   }
@@ -59,27 +59,27 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     const subject = names.site ? `truemirror at ${names.site}` : names.title;
     const isAlive = sharesOf(mirror, status.peers).some((share) => share.source_reachable);
     if (needsSource && !answers(mirror.source) && isAlive) {
-      add(`${subject}: process ${status.sidecar} cannot reach ${names.source}, but other processes do.`, "on its host, run `truemirror check`");
+      add(`${subject}: process ${status.sidecar} cannot reach ${names.source}, although other processes can.`, "on its host, run `truemirror check`");
     } else if (needsSource && (!answers(mirror.source) || verdict?.source.answers === false)) {
       const standby = isIdle(mirror, partitions) && mirror.pair.active !== "source";
       add(
         `${subject}: ${names.source} ${silence(mirror.source)}${error(mirror.source)}.`,
-        `the copy goes on when ${names.source} answers. Find out if it is down or only unreachable from here: \`truemirror check\`\n` +
+        `mirroring resumes when ${names.source} is reachable. Find out if it is down or only unreachable from here: \`truemirror check\`\n` +
           (standby
             ? `Clients of ${names.destination} are not affected, but have no standby until then`
-            : `If it stays down, fail over. That can lose its newest records${mirror.pair ? "" : ", and is one-way"}: \`truemirror failover ${names.flags}\``),
+            : `If it stays down, fail over. This may lose its latest records${mirror.pair ? "" : ", and cannot be undone"}: \`truemirror failover ${names.flags}\``),
         !standby,
       );
     }
     for (const { sidecar, source_reachable } of sharesOf(mirror, status.peers)) {
       if (source_reachable || !needsSource || !answers(mirror.source)) continue;
-      add(`${subject}: ${names.source} does not answer process ${sidecar}.`, "on the host of that process, run `truemirror check`", true);
+      add(`${subject}: ${names.source} is unreachable from process ${sidecar}.`, "on the host of that process, run `truemirror check`", true);
     }
     for (const { topic, reason } of mirror.writes_after_stop) {
       if (isInFinding(verdicts, "writes-after-stop", { mirror: mirror.name, topic })) continue;
       add(
-        `${subject}, topic ${topic}: ${reason}. truemirror does not copy them.`,
-        `move the producers to ${names.destination}. If ${names.source} stays in use on purpose, acknowledge this: \`truemirror recover\``,
+        `${subject}, topic ${topic}: ${reason}. truemirror does not mirror them.`,
+        `move the producers to ${names.destination}. If ${names.source} is still in use intentionally, acknowledge this: \`truemirror recover\``,
         true,
         { mirror: mirror.name, topics: [topic] },
       );
@@ -101,38 +101,38 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
       add(`${subject}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);
     }
     const hasSwitchFinding = isInFinding(verdicts, "switch-runs", { mirror: mirror.name });
-    if (mirror.switch && !hasSwitchFinding) add(`${subject}: ${mirror.switch}`, `wait for its end, and start no client at ${names.destination} before`);
-    if (mirror.write_fence && !hasMovedTopics(mirror, partitions)) add(`${subject}: ${mirror.write_fence}`, `nothing, if no producer is to write to ${names.source}`);
+    if (mirror.switch && !hasSwitchFinding) add(`${subject}: ${mirror.switch}`, `wait for it to complete before you start clients on ${names.destination}`);
+    if (mirror.write_fence && !hasMovedTopics(mirror, partitions)) add(`${subject}: ${mirror.write_fence}`, `remove the fence if producers need to write to ${names.source} now`);
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
-      if (last_error) add(`${subject}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
+      if (last_error) add(`${subject}, ${job}: ${last_error}`, "fix the reported cause. Records are still being mirrored");
     }
   }
   for (const peer of status.peers.filter((one) => one.error)) {
     add(
-      `Process ${peer.sidecar} does not answer: ${peer.error}.`,
+      `Process ${peer.sidecar} is unreachable: ${peer.error}.`,
       "if the process is down, start it. The other processes take over its partitions after `group.session_timeout`. " +
-        "If it runs, check the network to its listener, and `[peers.security]` in the configuration",
+        "If it is running, check the network to its listener, and `[peers.security]` in the configuration",
     );
   }
   const ownerless = partitions.filter((one) => isStalled(one) && !one.owner);
   if (ownerless.length && !status.peers.some((one) => one.error)) {
     add(
-      `No process has ${plural(ownerless.length, "partition")}, such as ${ownerless[0].topic}-${ownerless[0].partition}.`,
-      "wait some seconds if a process has just come or gone. Otherwise make sure that `mirror.topics` includes the topic",
+      `No process is assigned to ${plural(ownerless.length, "partition")}, such as ${ownerless[0].topic}-${ownerless[0].partition}.`,
+      "wait a few seconds if a process has just joined or left. Otherwise make sure that `mirror.topics` includes the topic",
     );
   }
   for (const { sidecar, age_seconds } of status.missing) {
     if (group.members.some((member) => member.sidecar === sidecar)) continue;
     add(
-      `Process ${sidecar} is missing: it left ${ago(age_seconds)}. Its work has gone to ${group.members.length === 1 ? "the last process" : `${count(group.members.length)} other processes`}.`,
-      "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
+      `Process ${sidecar} is missing: it left ${ago(age_seconds)}. Its work has moved to ${group.members.length === 1 ? "the remaining process" : `${count(group.members.length)} other processes`}.`,
+      "start it again. If you removed it intentionally, this message clears after six hours",
     );
   }
   const late = partitions.filter(isLate);
   if (late.length) {
     add(
-      `${plural(late.length, "partition")} lag${late.length === 1 ? "s" : ""} more than ${LAG_SECONDS} s.`,
-      "look at the lag. If it falls, wait. If it grows, raise `limits.memory` or add a process",
+      `${plural(late.length, "partition")} lag${late.length === 1 ? "s" : ""} by more than ${LAG_SECONDS} s.`,
+      "watch the lag. If it keeps growing, raise `limits.memory` or add a process",
     );
   }
   for (const one of partitions) {
@@ -145,13 +145,13 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
   }
   if (group.members.length && !group.may_decide && answers(destination)) {
     add(
-      "This process has no contact to its consumer group. Other processes take over its work.",
-      "look for `cannot take part in the group` in its log. Run `truemirror check`",
+      "This process cannot reach its group coordinator. Other processes will take over its work.",
+      "look for `cannot join the group` in its log. Run `truemirror check`",
     );
   }
   const different = group.members.filter((member) => member.config_differs).map((member) => member.sidecar);
   if (different.length) {
-    add(`Other [[mirror]] tables than here: ${different.join(", ")}.`, "give all processes the same tables");
+    add(`These processes have different [[mirror]] sections: ${different.join(", ")}.`, "give all processes the same sections");
   }
   return all;
 }

@@ -28,9 +28,9 @@ function notes(partitions, server) {
   const { undecided } = lagOf(partitions);
   const failed = partitions.find((one) => one.state === "FAILED" && !isUnderRepair(one));
   return [
-    undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions.`) : null,
+    undecided ? element("p", {}, `${plural(undecided, "more record")} held back by open transactions.`) : null,
     failed
-      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. A dry run counts them: \`truemirror failover --dry-run ${failed.names.flags}\``, { server }))
+      ? element("p", {}, marked(`A FAILED partition is also missing all records since it failed. To count them, run: \`truemirror failover --dry-run ${failed.names.flags}\``, { server }))
       : null,
   ];
 }
@@ -52,11 +52,11 @@ function toDo(partitions, obstacles, remedies, server) {
   const order = [...obstacles.filter((one) => one.isBad), null, ...obstacles.filter((one) => !one.isBad)];
   const entries = order.flatMap((one) => (one ? [obstacle(one, server)] : [...failures.slice(0, LISTED).map((one) => failure(one, server)), more(failures)]));
   const isNothing = !failures.length && !obstacles.length;
-  return isNothing ? element("p", { class: "quiet" }, "Nothing.") : element("ul", { class: "entries" }, entries);
+  return isNothing ? null : element("ul", { class: "entries" }, entries);
 }
 
 /** A remedy in which backticks mark commands. No full stop follows a command. */
-const remedyLine = (remedy, scope) => element("p", { class: "reason" }, element("b", {}, "Remedy: "), marked(remedy, scope), remedy.endsWith("`") ? "" : ".");
+const remedyLine = (remedy, scope) => element("p", { class: "reason" }, element("b", {}, "What to do: "), marked(remedy, scope), remedy.endsWith("`") ? "" : ".");
 
 function obstacle({ words, remedy, plainRemedy, isBad, about }, server) {
   const scope = { ...about, server };
@@ -65,7 +65,7 @@ function obstacle({ words, remedy, plainRemedy, isBad, about }, server) {
     { class: isBad ? "bad" : "warn" },
     element("p", { class: "reason" }, withCommands(words, scope)),
     remedy && remedyLine(remedy, scope),
-    plainRemedy && element("p", { class: "reason" }, element("b", {}, "Remedy: "), withCommands(plainRemedy, scope)),
+    plainRemedy && element("p", { class: "reason" }, element("b", {}, "What to do: "), withCommands(plainRemedy, scope)),
   );
 }
 
@@ -82,16 +82,16 @@ function failure({ cause, remedy, reasons }, server) {
   const all = reasons.flat();
   const [first, scope] = [all[0], scopeOf(all, server)];
   const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
-  const retry = CODES.repairs.includes(first.reason_code) ? "no command is needed" : withCommands(retryInWords(first), scope);
+  const retry = CODES.repairs.includes(first.reason_code) ? "automatic" : withCommands(retryInWords(first), scope);
   const isRepair = all.every(isUnderRepair);
   // The causes and remedies of the manual cannot have the names of the clusters.
-  const where = first.names.site ? `; the source is ${first.names.source}, and the destination ${first.names.destination}` : `, mirror ${first.mirror}`;
+  const where = first.names.site ? `; the source is ${first.names.source} and the destination is ${first.names.destination}` : `, mirror ${first.mirror}`;
   const reason = (same) =>
     element(
       "li",
       { class: "reason quiet" },
-      all.length > 1 ? `Reason of ${whoseReason(same)}: ` : "Reason: ",
-      withCommands(sharedReason(same[0]) ?? "no reason is known", scopeOf(same, server)),
+      all.length > 1 ? `Reason for ${whoseReason(same)}: ` : "Reason: ",
+      withCommands(sharedReason(same[0]) ?? "the reason is unknown", scopeOf(same, server)),
     );
   return element(
     "li",
@@ -114,9 +114,11 @@ function mirrorSection(mirror, status, partitions, samples, choices, now) {
   const look = { ...choices, lag: lagWithTime(lagOf(here)), whose: status.peers.length ? ` of process ${status.sidecar}` : "" };
   const compared = own.filter((one) => isKnown(one.verified_offset));
   const oldest = compared.reduce((most, one) => Math.max(most, one.last_verified_seconds), 0);
-  const tasks = jobsOf(mirror, status.peers).map(({ name, last_success_ms: at, last_error }) => {
+  // The picture of the clusters has the age of the consumer offsets.
+  const jobs = jobsOf(mirror, status.peers).filter(({ name, last_error }) => name !== "groups" || last_error);
+  const tasks = jobs.map(({ name, last_success_ms: at, last_error }) => {
     const [subject, done] = JOBS[name] ?? [name, "done"];
-    const when = isKnown(at) ? `${done} ${ago((now - at) / 1000)}` : "no round yet";
+    const when = isKnown(at) ? `${done} ${ago((now - at) / 1000)}` : "not run yet";
     return element("li", { class: last_error ? "bad" : null }, `${subject}: ${last_error ? "failed, " : ""}${when}`);
   });
   return element(
@@ -130,13 +132,13 @@ function mirrorSection(mirror, status, partitions, samples, choices, now) {
       "ul",
       { class: "facts" },
       // The map says it for a single mirror.
-      own.length < partitions.length ? element("li", {}, `${plural(own.length, "partition")}: ${statesInWords(own) || "none yet"}; lag ${lagInWords(lagOf(own))}`) : null,
+      own.length < partitions.length ? element("li", {}, `${plural(own.length, "partition")}: ${statesInWords(own) || "none yet"}`) : null,
       element(
         "li",
         {},
         compared.length
-          ? `samples compared and equal: ${plural(compared.length, "partition")} so far, the oldest ${ago(oldest)}`
-          : "samples compared and equal: none yet",
+          ? `Verification: samples of ${plural(compared.length, "partition")} matched within the last ${duration(Math.max(10, oldest))}`
+          : "Verification: no samples yet",
       ),
       tasks,
     ),
@@ -169,10 +171,10 @@ function details(one, status, remedies, now) {
   const rows = [
     ["State", `${one.state}: ${STATES[one.state]}`],
     ["Reason", reason && withCommands(reason, scope)],
-    ["Remedy", remedy ? marked(remedy, scope) : ""],
+    ["What to do", remedy ? marked(remedy, scope) : ""],
     ["Owner", owner],
-    [`Offset at ${one.names.source}`, figure(one.source_last_stable_offset)],
-    [`Offset at ${one.names.destination}`, figure(one.destination_high_watermark)],
+    [`Offset on ${one.names.source}`, figure(one.source_last_stable_offset)],
+    [`Offset on ${one.names.destination}`, figure(one.destination_high_watermark)],
     ["Lag", isKnown(one.lag_records) ? `${plural(one.lag_records, "record")}, ${duration(one.lag_seconds)}` : figure(null)],
     ["Verified", verifiedInWords(one)],
     ["Open transaction", open ? transactionInWords(open, now) : ""],
@@ -191,12 +193,12 @@ function byUrgency(partitions) {
   return [...partitions].sort((a, b) => rank[a.state] - rank[b.state] || (b.lag_records ?? -1) - (a.lag_records ?? -1));
 }
 
-const SEE_TO_DO = 'the reason and the remedy stand under "To do"';
+const SEE_TO_DO = 'see "Action items" above';
 
 /** The line above the rows of a partition and its like. Reasons that another section has are not repeated. */
 function headingOf(one) {
   if (one.state === "FAILED" || isSlowFill(one)) return SEE_TO_DO;
-  return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
+  return one.open_transaction && !isStalled(one) ? 'see "Open transactions" below' : reasonInWords(one);
 }
 
 const byReason = (partitions) => groupsOf(partitions, (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
@@ -223,8 +225,8 @@ function table(partitions, limit, server) {
   const columns = [
     ["Topic", "name", (one) => element("a", { href: "#", "data-partition": one.id }, one.topic)],
     ["Partition", "figure", (one) => String(one.partition)],
-    [`Offset at ${source}`, "figure", (one) => figure(one, one.source_last_stable_offset)],
-    [`Offset at ${names.destination}`, "figure", (one) => figure(one, one.destination_high_watermark)],
+    [`Offset on ${source}`, "figure", (one) => figure(one, one.source_last_stable_offset)],
+    [`Offset on ${names.destination}`, "figure", (one) => figure(one, one.destination_high_watermark)],
     ["Lag", "figure", (one) => figure(one, one.lag_records, count)],
     ["Seconds", "figure", (one) => figure(one, one.lag_seconds, (seconds) => seconds.toFixed(1))],
     ["State", "name", (one) => element("span", { class: `word ${one.state}` }, one.state)],
@@ -254,13 +256,13 @@ function table(partitions, limit, server) {
 function transactions(partitions, now, server) {
   const open = partitions.filter((one) => one.open_transaction);
   const { undecided } = lagOf(partitions);
-  const none = undecided ? `${plural(undecided, "record")} wait. The reasons of the partitions name old transactions.` : "None holds a partition back.";
+  const none = undecided ? `${plural(undecided, "record")} held back. Long-running transactions are shown with their partitions.` : "No transaction is blocking a partition.";
   if (!open.length) return element("p", { class: "quiet" }, none);
   const entry = (one) =>
     element(
       "li",
       {},
-      element("p", {}, element("b", {}, `${one.topic}-${one.partition}`), `: ${transactionInWords(one.open_transaction, now)}; ${plural(one.undecided_records, "record")} wait`),
+      element("p", {}, element("b", {}, `${one.topic}-${one.partition}`), `: ${transactionInWords(one.open_transaction, now)}; ${plural(one.undecided_records, "record")} held back`),
       isOverdue(one, now)
         ? element("p", { class: "quiet" }, SEE_TO_DO)
         : one.reason && element("p", { class: "reason" }, withCommands(one.reason, { server })),
@@ -270,19 +272,19 @@ function transactions(partitions, now, server) {
 
 /** Topics with other configs than they will have at STOPPED, folded. Topics with the same changes stand together. */
 function heldTopics(status, isWanted) {
-  const config = ({ name, restored_value }) => (isKnown(restored_value) ? `${name}=${restored_value}` : `${name} as the broker's default`);
+  const config = ({ name, restored_value }) => (isKnown(restored_value) ? `${name}=${restored_value}` : `${name} (broker default)`);
   const changesOf = ({ held_configs, write_denied }) =>
-    [held_configs.filter((one) => one.differs).map(config).join(", "), write_denied ? "the ACL that denies Write to everybody but super users is removed" : ""]
+    [held_configs.filter((one) => one.differs).map(config).join(", "), write_denied ? "the ACL that denies Write to all users except superusers is removed" : ""]
       .filter(Boolean)
       .join("; ");
   const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter((one) => isWanted(mirror.name, one.topic) && changesOf(one)));
-  if (!held.length) return element("p", { class: "quiet" }, "A switch or failover changes none.");
+  if (!held.length) return element("p", { class: "quiet" }, "No topic has config overrides.");
   const groups = groupsOf(held, changesOf);
   const entry = (same) => element("li", {}, element("b", {}, listInWords(topicsOf(same), LISTED)), `: ${changesOf(same[0])}`);
   return element(
     "details",
     {},
-    element("summary", {}, `${plural(held.length, "topic")} will have other settings after a switch or failover`),
+    element("summary", {}, `${plural(held.length, "topic")} will have configs restored on switch or failover`),
     element("ul", { class: "entries" }, groups.slice(0, LISTED).map(entry), more(groups)),
   );
 }

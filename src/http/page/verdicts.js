@@ -32,7 +32,7 @@ function namesOf(mirror, verdicts) {
     source: source ?? "the source",
     destination: destination ?? "the destination",
     site,
-    title: site ? `Copy from ${source} to ${site}` : `Mirror ${mirror}`,
+    title: site ? `Mirroring from ${source} to ${site}` : `Mirror ${mirror}`,
     flags: site ? `--to ${quoted(site)}` : `--mirror ${quoted(mirror)} --all`,
   };
 }
@@ -80,7 +80,7 @@ function countsOf(verdict, partitions) {
 
 /** The state of the worst partition of a direction. @param {Verdict} verdict @param {Partition[]} partitions @returns {Flow} */
 function flowOf(verdict, partitions) {
-  if (isInterrupted(verdict)) return { tone: "broken", word: "not copying" };
+  if (isInterrupted(verdict)) return { tone: "broken", word: "not mirroring" };
 
   const { byState, failed, underRepair, slow } = countsOf(verdict, partitions);
   if (failed) return { tone: "bad", word: `${count(failed)} FAILED` };
@@ -88,14 +88,14 @@ function flowOf(verdict, partitions) {
 
   const worst = Object.keys(STATES).find((state) => state !== "MIRRORING" && byState[state]);
   const isPaused = worst === "PAUSED" || worst === "PAUSING";
-  if (hasFinding(verdict, "first-copy") && !isPaused && worst !== "WAITING") return { tone: "warn", word: "first copy" };
+  if (hasFinding(verdict, "first-copy") && !isPaused && worst !== "WAITING") return { tone: "warn", word: "initial sync" };
   if (worst) return { tone: isPaused ? "still" : "warn", word: `${count(byState[worst])} ${worst}` };
   if (slow) return { tone: "warn", word: `${count(slow)} lagging` };
   if (verdict.time - verdict.progressedAt > LAG_SECONDS * 1000) return { tone: "warn", word: "no progress" };
 
   const isKnownToCopy = verdict.partitions && isKnown(verdict.lag) && (verdict.is_local || verdict.processes);
   if (!isKnownToCopy) return { tone: "unsure", word: "state unknown" };
-  return byState.MIRRORING ? { tone: "good", word: "copying" } : { tone: "unsure", word: "no topics" };
+  return byState.MIRRORING ? { tone: "good", word: "mirroring" } : { tone: "unsure", word: "no topics" };
 }
 
 /** The page lists the failed jobs of its own site itself. @param {Verdict} verdict @param {Finding} finding */
@@ -116,7 +116,7 @@ function isFault(verdict, { code, severity }) {
   return severity === "obstacle" && code !== "topic-paused" && !isRepair;
 }
 
-/** The findings as entries of "To do". @param {Verdict[]} verdicts */
+/** The findings as entries of "Action items". @param {Verdict[]} verdicts */
 const findingsOf = (verdicts) =>
   verdicts.flatMap((verdict) =>
     verdict.findings

@@ -2,16 +2,16 @@
 
 /** In the order of their urgency. The meanings are those of docs/reference/monitoring.md. Only this page has WAITING. */
 const STATES = {
-  FAILED: "the reason names the cause",
-  WAITING: "MIRRORING, but a cluster or a process does not answer",
-  UNKNOWN: "truemirror has not looked at the partition yet",
-  LOG_TRUNCATION: "truemirror compares both logs, or the copy can show fillers",
-  EPOCH_FENCING: "the original has a new leader; truemirror checks its log",
-  PAUSING: "truemirror waits for the last answers before PAUSED",
+  FAILED: "mirroring has failed",
+  WAITING: "MIRRORING, but a cluster or a process is unreachable",
+  UNKNOWN: "not started yet",
+  LOG_TRUNCATION: "comparing source and destination, or removing fillers",
+  EPOCH_FENCING: "checking the log of the new source leader",
+  PAUSING: "waiting for the last acknowledgements",
   PAUSED: "an operator paused the topic",
-  STOPPING: "truemirror copies the last records before STOPPED",
-  MIRRORING: "truemirror copies records",
-  STOPPED: "an ordinary, writable topic",
+  STOPPING: "mirroring the remaining records",
+  MIRRORING: "records are being mirrored",
+  STOPPED: "writable, no longer mirrored",
 };
 
 const grouped = new Intl.NumberFormat("en");
@@ -77,8 +77,8 @@ const isStalled = (one) => one.state === "WAITING";
 
 /** Why a partition is WAITING. */
 function silenceInWords(one, subject) {
-  if (!one.destinationAnswers) return `${one.names.destination} does not answer`;
-  return one.sourceAnswers ? `no process answers for ${subject}` : `${one.names.source} does not answer`;
+  if (!one.destinationAnswers) return `${one.names.destination} is unreachable`;
+  return one.sourceAnswers ? `no process is reporting on ${subject}` : `${one.names.source} is unreachable`;
 }
 
 /** The lag of all partitions that are not STOPPED. */
@@ -116,26 +116,26 @@ const standsBy = ({ mirrors }, partitions) => mirrors.length > 0 && mirrors.ever
 /** Whether it mirrors, in a sentence. */
 function mirrorsInWords(partitions) {
   const total = partitions.filter((one) => one.state !== "STOPPED").length;
-  if (!partitions.length) return "No partition is mirrored yet.";
-  if (!total) return "All partitions are STOPPED: the topics are ordinary and writable.";
+  if (!partitions.length) return "No partitions are being mirrored yet.";
+  if (!total) return "All partitions are STOPPED: the topics are writable and no longer mirrored.";
   const mirroring = partitions.filter((one) => one.mirrors).length;
   const others = partitions.filter((one) => one.state !== "STOPPED" && !one.mirrors && !isStalled(one));
   const rest = others.length ? `; ${statesInWords(others)}` : "";
   const silent = partitions.find(isStalled);
   const why = silent ? `: ${silenceInWords(silent, "the rest")}` : "";
-  return `${count(mirroring)} of ${plural(total, "partition")} mirror${total === 1 ? "s" : ""}${why}${rest}.`;
+  return `${count(mirroring)} of ${plural(total, "partition")} ${total === 1 ? "is" : "are"} mirroring${why}${rest}.`;
 }
 
 /** Words for a state without a reason. */
 const WAITS = {
-  UNKNOWN: "nothing is known of it yet",
-  LOG_TRUNCATION: "both logs are being compared",
-  EPOCH_FENCING: "the leader of the original changed, its log is being checked",
-  PAUSING: "the last answers are awaited",
-  PAUSED: "until resumed",
-  STOPPING: "the last records are being copied",
-  STOPPED: "an ordinary, writable topic",
-  FAILED: "no reason is known",
+  UNKNOWN: "not started yet",
+  LOG_TRUNCATION: "comparing source and destination",
+  EPOCH_FENCING: "checking the log of the new source leader",
+  PAUSING: "waiting for the last acknowledgements",
+  PAUSED: "paused until you resume it",
+  STOPPING: "mirroring the remaining records",
+  STOPPED: "writable, no longer mirrored",
+  FAILED: "the reason is unknown",
 };
 
 /** "1 FAILED, 298 MIRRORING" */
@@ -173,9 +173,9 @@ const serversInWords = (cluster) => listInWords(cluster.bootstrap_servers, 3);
 /** When truemirror tries a FAILED partition again. */
 function retryInWords(one) {
   if (one.state !== "FAILED" || !one.owner) return "";
-  if (one.permanent) return "not tried again until truemirror recover";
+  if (one.permanent) return "not retried until you run truemirror recover";
   if (isKnown(one.next_retry_seconds)) return `attempt ${one.retry_attempt + 1} in ${Math.round(one.next_retry_seconds)} s`;
-  return `tried again ${one.retry_attempt} times`;
+  return `retried ${one.retry_attempt} times`;
 }
 
 /** Why the partition is where it is. */
@@ -183,28 +183,23 @@ function reasonInWords(one) {
   const parts = [sharedReason(one) ?? WAITS[one.state], retryInWords(one)];
   if (isStalled(one)) parts.unshift(silenceInWords(one, "this partition"));
   if (one.state !== "FAILED" && one.undecided_records > 0) {
-    parts.push(`${plural(one.undecided_records, "record")} wait for open transactions of ${one.names.source}`);
+    parts.push(`${plural(one.undecided_records, "record")} held back by open transactions on ${one.names.source}`);
   }
   return parts.filter(Boolean).join("; ");
 }
 
-/** The share of the offsets that were found equal, and the age of the newest sample. */
-function verifiedInWords(one) {
-  if (!isKnown(one.verified_offset)) return "-";
-  const percent = one.verified_share ? Math.round(one.verified_share * 10000) / 100 : "<0.01";
-  const share = isKnown(one.verified_share) ? `${percent}%` : "samples";
-  return `${share} checked, equal (${ago(one.last_verified_seconds)})`;
-}
+/** The age of the newest sample that was equal on both clusters. */
+const verifiedInWords = (one) => (isKnown(one.verified_offset) ? `sample matched ${ago(one.last_verified_seconds)}` : "-");
 
 /** The reason of the partition names the producer and the command that aborts it. */
 const transactionInWords = (open, now) =>
   isKnown(open.started_at_ms) ? `transaction open for ${duration((now - open.started_at_ms) / 1000)}` : "transaction open for an unknown time";
 
 const JOBS = {
-  configs: ["topic configs", "kept equal"],
-  groups: ["commits of groups", "copied"],
-  group_configs: ["configs of groups", "copied"],
-  acls: ["ACLs", "copied"],
-  quotas: ["client quotas", "copied"],
-  read_only: ["mirrored topics", "denied to other writers"],
+  configs: ["Topic configs", "synced"],
+  groups: ["Consumer offsets", "synced"],
+  group_configs: ["Group configs", "synced"],
+  acls: ["ACLs", "synced"],
+  quotas: ["Client quotas", "synced"],
+  read_only: ["Write protection", "checked"],
 };

@@ -40,7 +40,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     shows(
         &mut daemon,
         "1 of 1 partition",
-        r#"<p class="quiet">Nothing.</p>"#,
+        r#"<p class="quiet">No action needed.</p>"#,
     )
     .await;
 
@@ -53,7 +53,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     wait_failed(&mut daemon, &bad, 0, &["differ"]).await;
     let page = shows(
         &mut daemon,
-        "1 of 2 partitions mirror; 1 FAILED",
+        "1 of 2 partitions are mirroring; 1 FAILED",
         "&lt;img src=x&gt;",
     )
     .await;
@@ -62,7 +62,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
     daemon.wait_until("the source is gone", is_gone).await;
-    let page = shows(&mut daemon, "0 of 2 partitions mirror", "1 WAITING").await;
+    let page = shows(&mut daemon, "0 of 2 partitions are mirroring", "1 WAITING").await;
     // The listener has a port of the system.
     let failover = "truemirror failover --mirror test --all --server 127.0.0.1:";
     let commands = commands(&page);
@@ -87,13 +87,13 @@ async fn the_active_site_shows_the_partitions_the_commits_and_the_page_of_the_st
     wait_mirrored(&mut standby, &topic, 0).await;
     wait_standing_by(&mut active).await;
 
-    let commits = "The commits of groups at the destination are up to";
-    let page = shows(&mut active, "Partitions at", commits).await;
+    let commits = "Consumer offsets on the destination are ";
+    let page = shows(&mut active, "Partitions on", commits).await;
     let link = format!(r#"<a href="http://{address}/">"#);
     assert!(page.contains(&link), "{page}");
 
     done(&mut standby, &["pause", "--mirror", "test", "--all"]).await;
-    shows(&mut active, "Partitions at", "<b>2 PAUSED</b>").await;
+    shows(&mut active, "Partitions on", "<b>2 PAUSED</b>").await;
 }
 
 /// For `tests/run full`: these tests wait for samples of the history, or for thousands of
@@ -134,7 +134,7 @@ mod long {
             crate::support::daemon::ALL_LINES,
         );
         // Each look at the status would delay a debug build.
-        poll_until("all partitions mirror", async || {
+        poll_until("all partitions are mirroring", async || {
             let count = daemon.log_lines_with(&["mirroring mirror="]).len();
             (count >= 5_000)
                 .then_some(())
@@ -143,7 +143,7 @@ mod long {
         .await;
         shows(
             &mut daemon,
-            "5,000 of 5,000 partitions mirror.",
+            "5,000 of 5,000 partitions are mirroring.",
             "5,000 MIRRORING",
         )
         .await;
@@ -172,8 +172,8 @@ mod long {
 
     #[tokio::test]
     async fn the_page_speaks_for_all_processes_and_names_a_missing_one() {
-        const WELL: &str =
-            "4 of 4 partitions mirror. If the source died now, no record would be missing.";
+        const WELL: &str = "4 of 4 partitions are mirroring. If the source went down now, no \
+                            records would be lost.";
         let (source, destination) = shared_pair().await;
         let topic = unique("page");
         source.create_topic(&topic, 4, 1, &[]).await;

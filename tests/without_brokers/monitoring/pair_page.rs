@@ -107,9 +107,9 @@ async fn both_sites_show_the_direction_that_copies_and_not_the_idle_mirror() {
             &page,
             &[
                 r#"<body data-health="good""#,
-                r#"<div class="flow good"><b>copying</b>"#,
+                r#"<div class="flow good"><b>mirroring</b>"#,
                 "lag 78 records",
-                "The commits of groups at us are up to 1.2 s old.",
+                "Consumer offsets on us are up to 1.2 s behind.",
             ],
         );
         assert_eq!(page.matches("<figure").count(), charts);
@@ -131,8 +131,8 @@ async fn an_age_that_only_the_standby_knows_is_not_green_and_names_its_host() {
         &page,
         &[
             r#"<body data-health="unsure""#,
-            "eu is active. Its records are copied to us.",
-            "truemirror at us measures it",
+            "eu is active. Its records are being mirrored to us.",
+            "open the status page at us",
             "truemirror at us runs on the host us-1.",
         ],
     );
@@ -215,14 +215,11 @@ async fn the_headline_changes_with_the_failover() {
     before.copying["findings"] = json!([{
         "severity": "obstacle",
         "code": "cluster-silent",
-        "text": "eu does not answer",
+        "text": "eu is unreachable",
         "remedy": "fail over: truemirror failover --to us\nor wait",
     }]);
     let page = before.open(&[]).await;
-    assert_eq!(
-        text(&page, "news"),
-        "The active cluster eu does not answer."
-    );
+    assert_eq!(text(&page, "news"), "The active cluster eu is unreachable.");
     assert_eq!(commands(&page), ["truemirror failover --to us"]);
 
     let mut after = Site::healthy("eu");
@@ -232,9 +229,10 @@ async fn the_headline_changes_with_the_failover() {
     assert_has(
         &after.open(&[]).await,
         &[
-            "eu is active after the failover. The standby us does not answer.",
-            "The last failover to eu was at 2026-12-31T00:55:44Z.",
-            "<b>not copying</b>",
+            "eu is active after the failover. The standby us is unreachable.",
+            "The last failover to eu was ",
+            " ago (Dec 3",
+            "<b>not mirroring</b>",
         ],
     );
 }
@@ -246,7 +244,7 @@ async fn no_cluster_is_called_active_before_the_first_topic() {
     site.idle["destination"]["active_topics"] = json!(0);
 
     let page = site.open(&[]).await;
-    assert_eq!(text(&page, "news"), "No topic is copied yet.");
+    assert_eq!(text(&page, "news"), "No topics are being mirrored yet.");
     assert_eq!(shown(&page).matches("role unknown").count(), 2);
     assert_has(&page, &[r#"<body data-health="unsure""#]);
 }
@@ -260,7 +258,7 @@ async fn on_a_phone_a_topic_is_one_entry_with_its_worst_state() {
     assert_has(
         &page,
         &[
-            r#"data-label="Copy"><span class="word FAILED">"#,
+            r#"data-label="State"><span class="word FAILED">"#,
             "<b>1 FAILED</b>",
         ],
     );

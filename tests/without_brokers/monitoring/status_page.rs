@@ -133,22 +133,28 @@ async fn a_healthy_mirror_is_said_in_the_first_line() {
     let page = opened(status, Access::default(), "#topic=ORDERS-3").await;
     assert_eq!(
         text(&page, "headline"),
-        "312 of 312 partitions mirror. The loss of a failover is not known yet."
+        "312 of 312 partitions are mirroring. The potential data loss is not known yet."
     );
-    assert!(page.contains(r#"<p class="quiet">Nothing.</p>"#), "{page}");
-    // orders-3, orders-30 and the two of orders-31.
     assert!(
-        text(&page, "summary").starts_with("22 partitions of 312: 22 MIRRORING; lag 0 records")
+        page.contains(r#"<p class="quiet">No action needed.</p>"#),
+        "{page}"
     );
+    // orders-3, orders-30 and the two of orders-31.
+    assert_eq!(text(&page, "summary"), "Showing 22 of 312 partitions");
     // The process has just started: the charts span seconds, have no grey, and need no choice of
     // hours.
     let lag = r"Lag of eu-to-us, last [0-9.ms ]+: 1,204 records \(0\.4 s\) now";
     assert!(Regex::new(lag).unwrap().is_match(&page), "{page}");
     let without_grey = page.matches(r#"<path class="unknown" d="">"#);
     assert_eq!(without_grey.count(), 2, "{page}");
-    assert!(page.contains(r#"Time of the charts" hidden="">"#), "{page}");
+    assert!(
+        page.contains(r#"Time range of the charts" hidden="">"#),
+        "{page}"
+    );
     // The page measures this itself, before the second sample of the process.
-    assert!(page.contains("<b>0 records/s</b>"), "{page}");
+    assert!(page.contains(": 0 records/s "), "{page}");
+    // A chart shows a figure only under the pointer.
+    assert_eq!(page.matches("<output></output>").count(), 2, "{page}");
     let clusters = "from kafka.example.org:9092 to standby.example.org:9092";
     assert!(shown(&page).contains(clusters), "{page}");
 }
@@ -184,7 +190,7 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
     let page = opened(status, Access::default(), "#state=FAILED").await;
     assert_eq!(
         text(&page, "headline"),
-        "1 of 2 partitions mirror; 1 FAILED. The loss of a failover is not known yet."
+        "1 of 2 partitions are mirroring; 1 FAILED. The potential data loss is not known yet."
     );
     for words in [
         &format!("<b>{escaped}: 1 partition FAILED</b>"),
@@ -197,7 +203,8 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
     }
     let topic = escaped.replace('\'', r"'\''");
     let retry = format!(
-        "not tried again until truemirror recover --mirror eu-to-us --topics '{topic}' --server us-1:9494"
+        "not retried until you run truemirror recover --mirror eu-to-us --topics '{topic}' \
+         --server us-1:9494"
     );
     assert!(shown(&page).contains(&retry), "{retry} in {page}");
     assert!(!page.contains("<img"), "{page}");
@@ -214,10 +221,7 @@ async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
             .to_owned(),
     );
     let page = opened(status, Access::default(), "").await;
-    for words in [
-        "Remedy: </b>remove this obstacle",
-        "Retry: no command is needed",
-    ] {
+    for words in ["What to do: </b>fix the cause", "Retry: automatic"] {
         assert!(page.contains(words), "{words} in {page}");
     }
     // The page also carries the text of the manual, which it does not show.
@@ -272,10 +276,11 @@ async fn a_dead_source_is_said_with_the_remedy() {
     let page = opened(status, Access::default(), "").await;
     assert_eq!(
         text(&page, "headline"),
-        "0 of 10 partitions mirror: the source does not answer. The loss of a failover is not known yet."
+        "0 of 10 partitions are mirroring: the source is unreachable. The potential data loss is \
+         not known yet."
     );
     let shown = shown(&page);
-    let silence = "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.";
+    let silence = "Mirror eu-to-us: the source has not responded for 2m 5s: connection refused.";
     assert!(shown.contains(silence), "{shown}");
     assert_eq!(
         commands(&page),
@@ -284,10 +289,10 @@ async fn a_dead_source_is_said_with_the_remedy() {
             "truemirror failover --mirror eu-to-us --all --server us-1:9494"
         ]
     );
-    assert!(text(&page, "summary").starts_with("10 partitions: 10 WAITING;"));
+    assert!(page.contains("10 WAITING</button>"), "{page}");
     assert!(!shown.contains("MIRRORING"), "{shown}");
     // In the first line, and above the rows of the table.
-    assert_eq!(shown.matches("the source does not answer").count(), 2);
+    assert_eq!(shown.matches("the source is unreachable").count(), 2);
 }
 
 #[tokio::test]
@@ -299,7 +304,10 @@ async fn a_dead_source_is_no_obstacle_after_a_failover() {
         partition.state = PartitionState::Stopped;
     }
     let page = opened(status, Access::default(), "").await;
-    assert!(page.contains(r#"<p class="quiet">Nothing.</p>"#), "{page}");
+    assert!(
+        page.contains(r#"<p class="quiet">No action needed.</p>"#),
+        "{page}"
+    );
 }
 
 #[tokio::test]
@@ -404,7 +412,7 @@ async fn held_configs_are_folded_and_only_those_that_differ() {
     status.recorded = BTreeMap::from([("eu-to-us".to_owned(), recorded)]);
     let page = opened(status, Access::default(), "").await;
     for words in [
-        "<details><summary>2 topics will have other settings after a switch or failover</summary>",
+        "<details><summary>2 topics will have configs restored on switch or failover</summary>",
         "<li><b>a, c</b>: retention.ms=1000</li></ul></details>",
     ] {
         assert!(page.contains(words), "{words} in {page}");
@@ -425,7 +433,8 @@ async fn an_unknown_lag_is_unknown_and_no_zero() {
     let page = opened(status, Access::default(), "#partition=eu-to-us/orders-0/2").await;
     assert_eq!(
         text(&page, "headline"),
-        "3 of 4 partitions mirror: no process answers for the rest. The loss of a failover is not known yet."
+        "3 of 4 partitions are mirroring: no process is reporting on the rest. The potential data \
+         loss is not known yet."
     );
     assert!(page.contains("<dt>Lag</dt><dd>unknown</dd>"), "{page}");
 }
@@ -461,14 +470,15 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
     let is_green = |page: &str| page.contains(r#"<body data-health="good""#);
 
     let page = opened_with(true, "at most 1204 records from the last 1 s").await;
-    let loss = "If eu died now, at most 1204 records from the last 1 s would be missing.";
+    let loss = "If eu went down now, at most 1204 records from the last 1 s would be lost.";
     assert!(
         text(&page, "headline").ends_with(loss) && is_green(&page),
         "{page}"
     );
 
     let page = opened_with(false, "an unknown number of records from the last 300 s").await;
-    let loss = "If you failed over now, an unknown number of records from the last 300 s would be missing.";
+    let loss =
+        "If you failed over now, an unknown number of records from the last 300 s would be lost.";
     assert!(text(&page, "headline").ends_with(loss), "{page}");
 
     assert!(!is_green(&opened(healthy(1), Access::default(), "").await));
@@ -516,11 +526,12 @@ async fn the_first_line_has_the_figures_of_other_processes() {
     let page = document(&format!("http://{addr}/")).await;
     assert_eq!(
         text(&page, "headline"),
-        "3 of 4 partitions mirror: the source does not answer. The loss of a failover is not known yet."
+        "3 of 4 partitions are mirroring: the source is unreachable. The potential data loss is \
+         not known yet."
     );
     for words in [
-        "the source does not answer process us-3.",
-        "Process us-4 does not answer: connection refused.",
+        "the source is unreachable from process us-3.",
+        "Process us-4 is unreachable: connection refused.",
     ] {
         assert!(page.contains(words), "{words} in {page}");
     }
@@ -529,7 +540,7 @@ async fn the_first_line_has_the_figures_of_other_processes() {
 #[tokio::test]
 async fn five_thousand_partitions_are_few_elements() {
     let page = opened(healthy(5_000), Access::default(), "").await;
-    assert!(text(&page, "headline").starts_with("5,000 of 5,000 partitions mirror."));
+    assert!(text(&page, "headline").starts_with("5,000 of 5,000 partitions are mirroring."));
     let elements = page.matches("</").count();
     assert!(elements < 2_000, "{elements}");
 
