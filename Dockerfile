@@ -2,8 +2,8 @@
 #
 #   docker build -t truemirror .
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror                    runs the daemon
-#   docker run -e TRUEMIRROR_SITE=us ...                                           with the file of a pair
-#   docker run --read-only --cap-drop ALL --security-opt no-new-privileges ...     with the least rights
+#   docker run -e TRUEMIRROR_SITE=west ...                                           with the file of a pair
+#   docker run --read-only --cap-drop ALL --security-opt no-new-privileges ...     with minimal privileges
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror verify             runs another command
 #
 # More: docs/guide/install.md#container. The base images have full versions and no digests, so that tests/repository/packaging/dockerfile.rs can check this file

@@ -5,11 +5,11 @@ image:
   repository: registry.example.org/truemirror
 
 destination:
-  bootstrap_servers: [kafka.us.example.org:9092]
+  bootstrap_servers: [kafka.west.example.org:9092]
 
 mirrors:
-  eu-to-us:
+  east-to-west:
     source:
-      bootstrap_servers: [kafka.eu.example.org:9092]
+      bootstrap_servers: [kafka.east.example.org:9092]
     topics:
       include: [orders, payments-.*]

@@ -1,27 +1,27 @@
-# A pair of the Strimzi clusters "eu" and "us", of which "eu" is active at first. Both sites install these values, together with
-# pair-eu.yaml or pair-us.yaml. docs/guide/kubernetes.md#a-pair has the commands.
+# A pair of the Strimzi clusters "east" and "west", of which "east" is active at first. Both sites install these values, together with
+# pair-east.yaml or pair-west.yaml. docs/guide/kubernetes.md#deploy-a-pair has the commands.
 image:
   repository: registry.example.org/truemirror
 
 destination:
-  name: us
-  bootstrap_servers: [kafka.us.example.org:9094]
+  name: west
+  bootstrap_servers: [kafka.west.example.org:9094]
   security:
     protocol: SSL
-    ca_file: /etc/truemirror-us/ca.crt
-    cert_file: /etc/truemirror-us/user.crt
-    key_file: /etc/truemirror-us/user.key
+    ca_file: /etc/truemirror-west/ca.crt
+    cert_file: /etc/truemirror-west/user.crt
+    key_file: /etc/truemirror-west/user.key
 
 mirrors:
-  eu-to-us:
+  east-to-west:
     source:
-      name: eu
-      bootstrap_servers: [kafka.eu.example.org:9094]
+      name: east
+      bootstrap_servers: [kafka.east.example.org:9094]
       security:
         protocol: SSL
-        ca_file: /etc/truemirror-eu/ca.crt
-        cert_file: /etc/truemirror-eu/user.crt
-        key_file: /etc/truemirror-eu/user.key
+        ca_file: /etc/truemirror-east/ca.crt
+        cert_file: /etc/truemirror-east/user.crt
+        key_file: /etc/truemirror-east/user.key
     topics:
       include: [orders, payments-.*]
     # Fences the standby with an ACL for User:*. The User Operator would remove the ACLs of policy.fence_standby, which name its users.

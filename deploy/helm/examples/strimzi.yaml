@@ -1,10 +1,10 @@
-# Mirrors topics of the Strimzi cluster "eu" to the Strimzi cluster "us", with one process beside each broker. docs/guide/kubernetes.md#strimzi has
+# Mirrors topics of the Strimzi cluster "east" to the Strimzi cluster "west", with one process beside each broker. docs/guide/kubernetes.md#strimzi has
 # the commands, also those for the Secret truemirror-source.
 image:
   repository: registry.example.org/truemirror
 
 destination:
-  bootstrap_servers: [us-kafka-bootstrap:9093]
+  bootstrap_servers: [west-kafka-bootstrap:9093]
   security:
     protocol: SSL
     ca_file: /etc/truemirror-destination/ca.crt
@@ -12,9 +12,9 @@ destination:
     key_file: /etc/truemirror-destination/user.key
 
 mirrors:
-  eu-to-us:
+  east-to-west:
     source:
-      bootstrap_servers: [kafka.eu.example.org:9094]
+      bootstrap_servers: [kafka.east.example.org:9094]
       security:
         protocol: SSL
         ca_file: /etc/truemirror-source/ca.crt
@@ -26,16 +26,16 @@ mirrors:
 secrets:
   # Strimzi writes both Secrets. The second has the name of the release.
   destination:
-    - {name: us-cluster-ca-cert, keys: [ca.crt]}
+    - {name: west-cluster-ca-cert, keys: [ca.crt]}
     - {name: truemirror, keys: [user.crt, user.key]}
   source: truemirror-source
 
 besideBrokers:
   label: strimzi.io/pod-name
   pods:
-    "0": us-broker-0
-    "1": us-broker-1
-    "2": us-broker-2
+    "0": west-broker-0
+    "1": west-broker-1
+    "2": west-broker-2
 
 strimzi:
-  cluster: us
+  cluster: west

@@ -1,6 +1,6 @@
 # The values of the chart, with their defaults. More: docs/guide/kubernetes.md
 #
-# destination, mirrors and config become truemirror.toml, and have its keys: docs/reference/configuration.md.
+# destination, mirrors and config become truemirror.toml, and use its settings: docs/reference/configuration.md.
 
 image:
   # Required. Build the image from the Dockerfile, and push it to your registry.
@@ -10,7 +10,7 @@ image:
   pullPolicy: ""
 imagePullSecrets: []
 
-# The table [destination].
+# The [destination] section.
 destination:
   # Required.
   bootstrap_servers: []
@@ -24,23 +24,23 @@ destination:
   #   broker_id: 900
   #   bind: 0.0.0.0:9096   # brokers get the address of the pod
 
-# The [[mirror]] tables by name. At least one is required. A change comes into force without a restart.
-# topics.on_unselected is "keep" unless you set it, so that a typing error stops no topic.
+# The [[mirror]] sections, by name. At least one is required. Changes take effect without a restart.
+# topics.on_unselected is "keep" unless you set it, so that a typo cannot fail over a topic.
 mirrors: {}
-  # eu-to-us:
+  # east-to-west:
   #   source:
-  #     bootstrap_servers: [kafka.eu.example.org:9092]
+  #     bootstrap_servers: [kafka.east.example.org:9092]
   #   topics:
   #     include: [orders, payments-.*]
 
-# For a pair: the name of the cluster beside this release. Both sites have the same destination, mirrors and config, with a name in
-# destination and in the source; config.site.NAME has the keys that differ. secrets, besideBrokers and strimzi.cluster are those of each
-# site: docs/guide/kubernetes.md#a-pair.
+# For a pair: the name of this release's local cluster. Both sites have the same destination, mirrors and config, with a name in
+# destination and in the source; config.site.NAME has site-specific settings. secrets, besideBrokers and strimzi.cluster are those of each
+# site: docs/guide/kubernetes.md#deploy-a-pair.
 site: ""
 
-# All other tables. A change here or in destination restarts the pods.
+# All other sections. A change here or in destination restarts the pods.
 config:
-  # The network policy replaces a login at both ports.
+  # The network policy protects both ports instead of authentication.
   listener:
     bind: 0.0.0.0:9494
     insecure: true
@@ -54,7 +54,7 @@ secrets: {}
   # source: truemirror-source
   # Several Secrets, or only some keys:
   # destination:
-  #   - {name: us-cluster-ca-cert, keys: [ca.crt]}
+  #   - {name: west-cluster-ca-cert, keys: [ca.crt]}
   #   - {name: truemirror}
 
 # The number of pods, unless besideBrokers names pods.
@@ -64,13 +64,13 @@ replicas: 1
 besideBrokers:
   # The pod of each broker, by node.id.
   pods: {}
-    # "0": us-broker-0
+    # "0": west-broker-0
   # The label that has the name of a broker's pod. Strimzi: strimzi.io/pod-name.
   label: statefulset.kubernetes.io/pod-name
   # The namespace of the brokers. Default: that of the release.
   namespace: ""
 
-# A KafkaUser with the name of the release and the rights that the mirrors need.
+# A KafkaUser with the name of the release and the ACLs that the mirrors need.
 strimzi:
   # The name of the Kafka resource. Without it the chart has no user.
   cluster: ""
@@ -78,19 +78,19 @@ strimzi:
   side: destination
   # Or "scram-sha-512".
   authentication: tls
-  # The topics of the rights, each as NAME or PREFIX.*. Default: topics.include of all mirrors.
+  # The topics for the ACLs, each as NAME or PREFIX.*. Default: topics.include of all mirrors.
   topics: []
-  # Further work, as in `truemirror check --for`: drill, failback, switch, replay. With site the user has the rights of all four.
+  # Additional operations, as in `truemirror check --for`: drill, failback, switch, replay. A pair gets the ACLs for all four.
   for: []
   # More entries for authorization.acls.
   extraAcls: []
 
 networkPolicy:
-  # Without the policy every pod can stop mirrors, unless config.listener has TLS and a login.
+  # Without the policy, any pod can stop mirrors, unless config.listener has TLS and authentication.
   enabled: true
-  # The namespace that reaches the metrics and the status page.
+  # The namespace that may access the metrics and the status page.
   monitoringNamespace: monitoring
-  # The brokers, as the entries of "from" in a NetworkPolicy. Required with a takeover table.
+  # The brokers, as the entries of "from" in a NetworkPolicy. Required for takeovers.
   brokers: []
   extraIngress: []
 

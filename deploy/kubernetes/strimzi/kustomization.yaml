@@ -1,10 +1,10 @@
-# Mirrors topics of another cluster to the cluster "us" that Strimzi runs in the namespace "kafka", with one process beside each broker:
+# Mirrors topics of another cluster to the cluster "west" that Strimzi runs in the namespace "kafka", with one process beside each broker:
 #
 #   kubectl apply -k deploy/kubernetes/strimzi/source -n kafka     # in the Kubernetes cluster of the source
 #   kubectl apply -k deploy/kubernetes/strimzi                     # in that of the destination
 #
-# The source is a Strimzi cluster named "eu". Copy its certificates to the destination as the Secret truemirror-source, with ca.crt of the
-# Secret eu-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/guide/kubernetes.md#strimzi has the commands.
+# The source is a Strimzi cluster named "east". Copy its certificates to the destination as the Secret truemirror-source, with ca.crt of the
+# Secret east-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/guide/kubernetes.md#strimzi has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kafka

@@ -26,7 +26,7 @@ spec:
             defaultMode: 0440
             sources:
               - secret:
-                  name: "us-cluster-ca-cert"
+                  name: "west-cluster-ca-cert"
                   items:
                     - {key: "ca.crt", path: "ca.crt"}
               - secret:

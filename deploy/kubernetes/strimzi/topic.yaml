@@ -2,14 +2,14 @@
 # otherwise the Topic Operator sets back the configs that truemirror holds.
 #
 # The Topic Operator deletes every config that spec.config does not name. After "truemirror stop", hand the topic over in two steps:
-#   truemirror strimzi --cluster us | kubectl apply -f -
+#   truemirror strimzi --cluster west | kubectl apply -f -
 #   kubectl annotate kafkatopic orders strimzi.io/managed-
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaTopic
 metadata:
   name: orders
   labels:
-    strimzi.io/cluster: us
+    strimzi.io/cluster: west
   annotations:
     strimzi.io/managed: "false"
 spec:

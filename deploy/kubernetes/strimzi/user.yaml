@@ -1,11 +1,11 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror, with the rights that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
+# truemirror's user, with the permissions that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
   name: truemirror
   labels:
-    strimzi.io/cluster: "us"
+    strimzi.io/cluster: "west"
 spec:
   authentication:
     type: tls

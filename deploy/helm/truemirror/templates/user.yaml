@@ -1,6 +1,6 @@
 {{- $strimzi := .Values.strimzi }}
 {{- if $strimzi.cluster -}}
-# The user of truemirror, with the rights that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
+# truemirror's user, with the permissions that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:

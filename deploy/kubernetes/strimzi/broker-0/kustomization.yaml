@@ -26,7 +26,7 @@ patches:
                     - key: strimzi.io/pod-name
                       operator: In
                       values:
-                      - us-broker-0
+                      - west-broker-0
                   topologyKey: kubernetes.io/hostname
             containers:
               - name: truemirror

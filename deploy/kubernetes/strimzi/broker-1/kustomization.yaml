@@ -26,7 +26,7 @@ patches:
                     - key: strimzi.io/pod-name
                       operator: In
                       values:
-                      - us-broker-1
+                      - west-broker-1
                   topologyKey: kubernetes.io/hostname
             containers:
               - name: truemirror

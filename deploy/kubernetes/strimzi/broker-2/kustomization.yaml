@@ -26,7 +26,7 @@ patches:
                     - key: strimzi.io/pod-name
                       operator: In
                       values:
-                      - us-broker-2
+                      - west-broker-2
                   topologyKey: kubernetes.io/hostname
             containers:
               - name: truemirror

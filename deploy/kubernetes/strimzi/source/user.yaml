@@ -1,11 +1,11 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror, with the rights that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
+# truemirror's user, with the permissions that `truemirror check --grants --strimzi` prints: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
   name: truemirror
   labels:
-    strimzi.io/cluster: "eu"
+    strimzi.io/cluster: "east"
 spec:
   authentication:
     type: tls
@@ -13,7 +13,7 @@ spec:
     type: simple
     acls:
       - resource: {type: cluster}
-        operations: [Describe]
+        operations: [Describe, DescribeConfigs]
       - resource: {type: group, name: "*"}
         operations: [Describe, DescribeConfigs]
       - resource: {type: topic, name: "__mirror_state"}
