@@ -64,8 +64,9 @@ pub(super) struct Actor {
     pub(super) model: ReadModel,
     pub(super) decisions: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
-    /// The right to decide. It expires without contact to the group, because another process may
-    /// have taken over. It never returns to this actor, whose states may be out of date by then.
+    /// Whether this actor still has its lease. It expires without contact with the group, because
+    /// another process may have taken over. The actor never regains it, since its states may be
+    /// stale by then.
     pub(super) may_decide: Box<dyn Fn() -> bool + Send>,
     /// Called with true after a load, and with false before a reload.
     pub(super) report_loaded: Box<dyn Fn(bool) + Send>,

@@ -121,8 +121,8 @@ impl ReadModel {
         })
     }
 
-    /// Version 0.3.0 records no beginning. The starts of its copies stand for it, so that a topic
-    /// that was created during the upgrade is a later topic.
+    /// Version 0.3.0 did not record when the mirror started. The start offsets of its topics serve
+    /// instead, so that a topic created during the upgrade counts as a later topic.
     fn beginning_by_copies(&self, mirror: &Arc<str>) -> Option<Beginning> {
         let mut topics = BTreeMap::new();
         for (name, start) in self.late_starts(mirror) {

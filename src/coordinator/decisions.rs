@@ -45,9 +45,9 @@ pub struct FillTopic {
 /// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
 /// process coordinates the mirror.
 ///
-/// An actor decides only while it has the lease, and responds after its appends. So a response,
-/// also to a mere read, "gives the right" to act: this process was the coordinator when the actor
-/// decided.
+/// An actor decides only while it has the lease, and responds after its appends. So any response,
+/// even to a read, proves that this process was the coordinator at that moment, and authorizes the
+/// caller to act.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*
@@ -120,16 +120,16 @@ decisions! {
             .collect()
     }
 
-    /// The topics that are mirrored and held now. The response gives the right to change their
-    /// configs.
+    /// The topics that are currently mirrored with config overrides. The response authorizes
+    /// changes to their configs.
     fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         topics.into_iter()
             .filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
             .collect()
     }
 
-    /// The record of a topic that this process coordinates. The response gives the right to decide
-    /// by it.
+    /// The record of a topic that this process coordinates. The response authorizes the caller to
+    /// act on it.
     fn topic_here(draft, mirror: Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
         draft.topic(mirror, &topic).cloned()
     }
@@ -431,7 +431,7 @@ decisions! {
         }
     }
 
-    /// The current record of the mirror's switch. The response gives the right to decide by it.
+    /// The current record of the mirror's switch. The response authorizes the caller to act on it.
     #[doc(hidden)]
     fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
         draft.switch(mirror).cloned()
@@ -455,8 +455,8 @@ decisions! {
         draft.advance_switch(mirror, from, value)
     }
 
-    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The
-    /// response gives the right to decide by them.
+    /// A consistent view of the records of a mirror that this process coordinates, and of its
+    /// topics. The response authorizes the caller to act on them.
     #[doc(hidden)]
     fn records_here(
         draft,
@@ -491,7 +491,7 @@ decisions! {
             .collect()
     }
 
-    /// All records of the mirror about groups. The response gives the right to decide by them.
+    /// All of the mirror's records about groups. The response authorizes the caller to act on them.
     #[doc(hidden)]
     fn group_records(draft, mirror: &Arc<str>) -> GroupRecords {
         draft.group_records(mirror)

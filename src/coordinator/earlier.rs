@@ -64,9 +64,8 @@ impl Earlier<'_> {
             .collect()
     }
 
-    /// By partition: the offset below which the source has never had records as the active cluster.
-    /// It began as a late copy, or has lost its first records as a standby. The offset is
-    /// `i64::MAX` if nobody knows.
+    /// By partition: the offset below which the source never had records while it was active,
+    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` means unknown.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,
@@ -152,9 +151,9 @@ impl Earlier<'_> {
             let copy_start = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
             });
-            // A copy that started late and never got a record shares no record with the original.
-            // So no leader epoch of the original can contradict it, and the highest epoch stands
-            // for any.
+            // A copy that skipped all old records and never received one shares no record with the
+            // original. No leader epoch of the original can contradict it, so the highest epoch
+            // serves as a wildcard.
             if copy_start > 0 && history.copied_end <= copy_start {
                 history.source_epoch = LeaderEpoch(i32::MAX);
             }

@@ -56,7 +56,7 @@ pub type WriteResponse = Result<Result<i32, Refusal>, Unavailable>;
 pub type ReadResponse =
     Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
 
-/// The way to the actor of a state partition that this process coordinates.
+/// The channel to the actor of a state partition that this process coordinates.
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
     pub(super) decisions: mpsc::Sender<Decision>,

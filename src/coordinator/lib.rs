@@ -167,7 +167,7 @@ pub struct CoordinatorParts {
     pub address: Arc<str>,
     /// Time limit of one request.
     pub request_timeout: Duration,
-    /// TLS and login for connections to other processes.
+    /// TLS settings and credentials for connections to other processes.
     pub to_peers: Secured,
     /// The wall clock, in milliseconds since 1970.
     pub wall_clock_ms: fn() -> i64,

@@ -61,8 +61,8 @@ pub struct Pairing {
     first_active: Direction,
     /// The listings of the last round of this process.
     listings: Mutex<Arc<Listings>>,
-    /// The copies that this process has seen with their held configs. It sets those configs again
-    /// if somebody changes them, so nobody can release these copies by hand.
+    /// The topics that this process has seen with their config overrides. It reapplies these if
+    /// they change, so an operator cannot make such a topic writable manually.
     held: Mutex<BTreeSet<Arc<str>>>,
     /// Allows one `take_turns` at a time, so that the mirror does not withdraw the claim of a
     /// running command.
@@ -145,8 +145,8 @@ impl Pairing {
         Listings::of(source, destination, &self.selector)
     }
 
-    /// Reads the facts that a plan needs beside the state topics. `None` stands for a cluster that
-    /// does not answer.
+    /// Reads what a plan needs in addition to the state topics. `None` means that a cluster is
+    /// unreachable.
     #[truemirror_host::boxed]
     pub async fn list(
         &self,
@@ -216,8 +216,8 @@ impl Pairing {
         self.held().insert(topic);
     }
 
-    /// True until this process has seen that nobody has released the copy by hand. Setting its
-    /// configs before that would hide a release.
+    /// True until this process has confirmed that no operator made the topic writable manually.
+    /// Applying the config overrides earlier would destroy the evidence.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
         !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
@@ -352,8 +352,7 @@ impl Pairing {
 
     pub fn link(&self) -> Link {
         match self.upstream.model() {
-            // The source was built anew, and the model still has the state topic of the old
-            // cluster.
+            // The source was rebuilt, and the model still has the old cluster's state topic.
             _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
                 let id = self.destination.cluster_id();

@@ -188,8 +188,8 @@ pub(super) async fn prepare(
         }
 
         let described = describe_configs(&connection, &[Arc::clone(&topic.name)], timeout).await?;
-        // Without the right to read configs, accept the topic: its name and number of partitions
-        // are right.
+        // Without permission to read its configs, accept the topic: its name and partition count
+        // match.
         let configs = described.into_iter().find_map(|(_, configs)| configs.ok());
         let value = |key: &str| configs.as_ref()?.get(key)?.value.clone();
         if let Some((key, wanted, found)) = unfit_configs(value).into_iter().next() {

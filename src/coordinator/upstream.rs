@@ -21,8 +21,8 @@ use super::earlier::Earlier;
 /// How long a reader of configs waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at the position of the reader. A batch without state records wakes
-/// nobody.
+/// How often to poll the reader's position. Polling is needed because a batch without state records
+/// sends no notification.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
@@ -101,8 +101,8 @@ impl Upstream {
         successors.collect()
     }
 
-    /// On the way back of a late start: the offset below which only the destination has records;
-    /// else 0.
+    /// For the reverse of a mirror that skipped old records: the offset below which only the
+    /// destination has records. Otherwise 0.
     pub fn only_original_below(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         self.model()
             .map_or(0, |model| model.first_offset(name, ids.reversed()))

@@ -77,7 +77,7 @@ impl Unwritable {
             })
     }
 
-    /// Reads the metadata, the rights and the configs of the topic.
+    /// Reads the topic's metadata, authorized operations and configs.
     pub async fn find(
         cluster: &Cluster,
         name: &Arc<str>,

@@ -33,7 +33,7 @@ pub(crate) enum PartitionAction {
     Copy,
     /// Take the next step of a stop, a pause or a hand-over.
     Advance,
-    /// Fail if a batch cannot be copied and everything in front of it is appended.
+    /// Fail if a batch cannot be copied and everything before it has been appended.
     FailIfBlocked,
     Release,
     Fetch,
@@ -158,7 +158,7 @@ impl Effects {
         }
     }
 
-    /// True right after the process has stood still: a timer is long overdue.
+    /// True just after the process was suspended, which shows as a long overdue timer.
     pub(crate) fn was_frozen(&self) -> bool {
         self.next_timer_at().is_some_and(|at| at.elapsed() > FROZEN)
     }

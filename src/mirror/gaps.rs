@@ -138,7 +138,7 @@ pub(crate) fn holds_back(partition: &mut Partition, cx: &Context, effects: &mut 
         }
     }
 
-    // The trim of the records in front of the gap shows that the destination will let us remove the
+    // Deleting the records before the gap proves that the destination will also let us delete the
     // empty records.
     let state = partition.state();
     let recorded = PartitionState::Mirroring;

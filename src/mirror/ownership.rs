@@ -1,5 +1,5 @@
-//! The right to write a state, to append, and to send a write that no broker can refuse as
-//! outdated: fillers, or the removal of records. Must not send it.
+//! Decides whether this process may write a state, append, or send a request that brokers cannot
+//! fence, such as fillers or DeleteRecords. Must not send it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

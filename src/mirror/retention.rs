@@ -1,6 +1,5 @@
-//! The start of a copy: fills the prefix or the gap in front of the source's log, deletes the
-//! records that the source has deleted, and finds records and deletions that are missing. Must not
-//! append.
+//! Manages the log start offset of a copy: fills the offsets before the source's log, deletes the
+//! records that the source has deleted, and detects missed records and tombstones. Must not append.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -174,7 +173,7 @@ async fn send_removals(
 ) -> Response {
     let connection = cluster.broker(broker, Lane::Control).await;
 
-    // The partition may have got another owner while the connection was opened.
+    // The partition may have been reassigned while the connection was being opened.
     let (sent, outdated): (Vec<_>, Vec<_>) = removals
         .iter()
         .partition(|removal| removal.permit.holds(&removal.partition));

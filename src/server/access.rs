@@ -9,7 +9,8 @@ use truemirror_security::{Roles, TlsServer, User, Users, Watched};
 pub struct ListenerSecurity {
     /// TLS; `None`: the listener speaks without it.
     pub tls: Option<TlsServer>,
-    /// The users who may log in, or connect with a certificate. `None`: there is no login.
+    /// The users who may authenticate with a password or a certificate. `None` disables
+    /// authentication.
     pub users: Option<Arc<Watched<Users>>>,
 }
 
@@ -18,7 +19,7 @@ pub struct ListenerSecurity {
 pub(super) enum Access {
     /// Any client: the listener has no users.
     Anybody,
-    /// A user, as the users file had it at the login.
+    /// A user, as defined in the users file at the time of authentication.
     User {
         name: Arc<str>,
         user: Arc<User>,
@@ -59,8 +60,8 @@ impl Access {
         }
     }
 
-    /// The roles that the user has now. `None` if the users file has changed or removed the user
-    /// since the login.
+    /// The user's current roles. `None` if the user has been changed or removed since
+    /// authenticating.
     pub(super) fn roles(&self) -> Option<Roles> {
         match self {
             Self::Anybody => Some(Roles::EVERY),

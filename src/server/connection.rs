@@ -62,8 +62,8 @@ struct Answer {
 }
 
 impl<S: Service> Connection<S> {
-    /// Serves `stream` until the peer leaves, breaks a rule or is silent for too long, or until
-    /// `stop`. With a `login`, the peer must log in first.
+    /// Serves `stream` until the peer disconnects, violates the protocol or times out, or until
+    /// `stop`. With a `login`, the peer must authenticate first.
     pub(super) async fn serve(
         mut self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send,
@@ -122,7 +122,7 @@ impl<S: Service> Connection<S> {
     }
 }
 
-/// The largest frame before a login is done: the longest has a SCRAM message in it.
+/// The largest frame allowed before authentication. It has room for a SCRAM message.
 const LOGIN_FRAME_BYTES: usize = 64 * 1024;
 
 /// The response to a failed login waits this long, which slows down password guessing (Kafka's
@@ -161,7 +161,7 @@ async fn send(
     write.flush().await.map_err(gone)
 }
 
-/// The requests and responses of a connection after its login.
+/// The requests and responses of an authenticated connection.
 struct Exchange<R, W> {
     frames: FrameReader<R>,
     write: W,

@@ -43,16 +43,16 @@ pub(super) enum ConnectionError {
          ([listener.tls])"
     )]
     SlowHandshake { after: Duration },
-    /// A call before the login.
+    /// A request before authentication.
     #[error(
         "the client sent api key {api_key} without authenticating, which [listener.sasl] requires; \
          truemirror sent no response"
     )]
     NotLoggedIn { api_key: i16 },
-    /// A login that failed.
+    /// Authentication failed.
     #[error("authentication failed: {0}")]
     Login(&'static str),
-    /// A login that takes too long.
+    /// Authentication timed out.
     #[error("authentication did not complete within {after:?}")]
     SlowLogin { after: Duration },
     /// A user who is gone.

@@ -71,8 +71,7 @@ pub struct ListenerOptions {
     pub max_in_flight: usize,
     /// From the first byte of a request to its last, and from the connection to the first request.
     pub frame_timeout: Duration,
-    /// From the connection, or from the end of the TLS handshake, to the end of the login; the
-    /// handshake has as much.
+    /// The timeout for the TLS handshake, and then again for authentication.
     pub login_timeout: Duration,
     /// Silence between two requests.
     pub idle_timeout: Duration,

@@ -1,5 +1,5 @@
-//! The login of a peer: Kafka's SASL calls, step by step, before any other call. Must not read or
-//! write. Must not show which users exist: an unknown user gets the same response as a wrong
+//! Authenticates a peer with Kafka's SASL exchange, before any other request. Must not read or
+//! write. Must not reveal which users exist: an unknown user gets the same response as a wrong
 //! password.
 
 use std::net::SocketAddr;
@@ -26,8 +26,7 @@ use super::access::Access;
 use super::connection_error::ConnectionError;
 use super::dispatch::{answer_api_versions, decode_body};
 
-/// Most requests of a login: versions, mechanism, a message or two, and room for a client that
-/// repeats a request.
+/// The most requests in one exchange: versions, mechanism, a message or two, and room for retries.
 const MOST_REQUESTS: u32 = 10;
 
 /// Passwords that are hashed at the same time, each on a thread of its own for some milliseconds.
@@ -95,7 +94,8 @@ impl Login {
         }
     }
 
-    /// Handles the request in `frame`. A call that is no part of a login gets no response.
+    /// Handles the request in `frame`. A request that is not part of authentication gets no
+    /// response.
     pub(super) async fn step(&mut self, frame: Bytes) -> Result<LoginAction, ConnectionError> {
         self.requests = self.requests.saturating_add(1);
         if self.requests > MOST_REQUESTS {
@@ -268,7 +268,7 @@ fn challenge_response(
     encode(header, &response)
 }
 
-/// Refuses a login. The message is the same for every cause.
+/// Rejects the authentication, with the same message for every cause.
 fn refuse(header: &RequestHeader) -> Result<LoginAction, ConnectionError> {
     let response = SaslAuthenticateResponse {
         error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,

@@ -97,8 +97,8 @@ impl MirrorService {
             return Ok(free);
         }
 
-        // A typing error must not leave a record. So a topic that nobody knows is accepted without
-        // one: the mirror begins with it as soon as the source has it.
+        // A typo must not leave a state record behind. So an unknown topic is accepted without one,
+        // and is mirrored as soon as it exists on the source.
         let at_source = pairing
             .existing_at_source(free.clone())
             .await
@@ -111,7 +111,8 @@ impl MirrorService {
             .take_turns(pairing, known.clone(), StartedBy::Operator)
             .await?;
 
-        // The mirror may have taken its turn by itself meanwhile, so a dry run asks who has it.
+        // The mirror may have started the topic automatically in the meantime, so a dry run checks
+        // which mirror has it.
         let responses = self
             .states
             .start_within_turn(mirror, known.clone(), None, true)

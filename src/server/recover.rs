@@ -250,8 +250,8 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
 
     let reason = value.error_message.as_deref().unwrap_or_default();
     let retried_as = match value.previous_state.retried_as() {
-        // The copy differed: compare both logs anew, since the destination topic is another one
-        // now, or will be.
+        // The topic had diverged. Compare both logs again, since the destination topic has been or
+        // will be replaced.
         _ if value.divergence.is_some() => PartitionState::LogTruncation,
         PartitionState::Mirroring if reason_text::may_need_new_copy(reason) => {
             PartitionState::LogTruncation

@@ -143,8 +143,8 @@ async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
             continue;
         }
 
-        // A late start skips records for good, so only a copy that has never had a record may
-        // begin late. Any other copy gets an empty note, and copies everything.
+        // A late start skips records permanently, so it applies only to a topic that has never had
+        // a record. Any other topic gets an empty note, and is mirrored completely.
         let is_first_copy = ends.iter().all(|(index, end)| {
             let partition = || MirrorPartition::new(mirror, &topic, *index);
             *end == 0 && !has_begun(context, &partition(), ids.destination)

@@ -36,7 +36,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let is_first = partition.destination_mut().add_hole();
     // No comparison would find a filler in place of a record that the source has removed.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
-    // Only a part of a wide hole is filled, so that the way for its rest is chosen again.
+    // Fill a large hole in parts, so that a faster fill method can take over between them.
     let end_offset = hole
         .end_offset
         .min(hole.first_offset.saturating_add(CONTROL_STEP));

@@ -113,7 +113,8 @@ impl ProduceLane {
     /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for
     /// the followers. The next batches share one request behind it.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
-        // An overlapped batch must not age in the connection, where nobody can take it back.
+        // An overlapped batch must not queue up in the connection, where it can no longer be
+        // cancelled.
         if self.key.is_for_overlap() {
             return self.in_flight == 0;
         }

@@ -43,7 +43,7 @@ pub(super) fn search(
 fn check_right(cx: &Context, effects: &mut Effects) {
     let TimedCluster { cluster, timeout } = cx.destination();
     let sees_all_topics = async move {
-        // No topic can have this name, so only a right on all topics covers it.
+        // No topic can have this name, so only a wildcard ACL covers it.
         let all_topics: [Arc<str>; 1] = ["*".into()];
         let connection = cluster.any(Lane::Control).await.ok()?;
         let rights = allowed(&connection, &all_topics, timeout).await.ok()?;

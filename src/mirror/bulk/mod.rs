@@ -364,8 +364,8 @@ fn stage_of(topic: &Arc<str>, cx: &Context) -> Option<FillStage> {
     topics.get(topic).map(|(_, stage)| *stage)
 }
 
-/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every
-/// replica rolls by itself.
+/// The brokers that must have applied the configs of a stage. Only the leader validates fillers,
+/// but every replica rolls its own segments.
 fn observed_brokers(
     partition: &Partition,
     stage: FillStage,

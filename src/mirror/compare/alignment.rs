@@ -221,7 +221,8 @@ fn send_together(
                 _ => None,
             };
 
-            // A difference is reported at once. Its repair waits for the transactions by itself.
+            // Report a difference immediately. The repair does its own waiting for open
+            // transactions.
             let alignment = match (align(request, bounds).await, cause_to_wait) {
                 (Alignment::Equal(_), Some(cause)) => Alignment::Unavailable(cause),
                 (alignment, _) => alignment,
@@ -308,7 +309,7 @@ fn evaluate(
         }
         Alignment::Differs(failure) => {
             let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
-            // A difference that may pass by itself does not count yet: both logs are compared again
+            // A difference that may be transient does not count yet: both logs are compared again
             // later.
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
                 let recorded = RecordedFailure::of(&failure, cx.parts.config.policy.on_divergence);

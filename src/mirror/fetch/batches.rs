@@ -82,8 +82,8 @@ pub(super) fn enqueue(
             Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
                 partition.push_hole(end_offset, epoch)
             }
-            // The whole response waits, so that the way to fill its first hole is chosen with all
-            // of its holes in view.
+            // The whole response waits, so that the fill method for its first hole is chosen with
+            // all of its holes in view.
             Some(part) => {
                 (next_offset, _) = part.end();
                 parts.push(part);

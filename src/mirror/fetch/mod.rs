@@ -205,7 +205,7 @@ impl Fetchers {
         self.rate_limit.reason()
     }
 
-    /// The fetchers whose backlog waits mostly for the way to the source, with their round trips.
+    /// The fetchers whose catch-up is limited by network latency, with their round-trip times.
     pub(super) fn round_trips(&self) -> BTreeMap<FetcherKey, Duration> {
         let fetchers = self.by_key.iter();
         fetchers

@@ -23,9 +23,9 @@ pub(super) fn isolation(partition: &Partition) -> IsolationLevel {
     }
 }
 
-/// During a stop: takes open transactions as aborted, and drops the batches behind the undecided
-/// offsets, whose transactions were not read. A dropped batch proves that no record is missing in
-/// front of it; then this returns the end of these offsets and its epoch.
+/// During a stop, treats open transactions as aborted. Drops any batch after the range whose
+/// transactions were read. Such a batch proves that no earlier record is missing, so in that case
+/// this returns the end of the range and its epoch.
 pub(super) fn limit_to_undecided(
     partition: &Partition,
     fetched: &mut Fetched,

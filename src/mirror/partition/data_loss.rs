@@ -71,7 +71,7 @@ impl Partition {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        // A copy that has lost its tail lacks offsets in front of the recorded gap too.
+        // A copy that has lost its tail is also missing offsets before the recorded gap.
         let recorded_gap = self.recorded.data_loss().gap;
         let gap_at_cursor = recorded_gap.filter(|(first, _)| *first <= cursor);
         let from = gap_at_cursor.map_or(cursor, |(_, end)| end.max(cursor));

@@ -7,9 +7,8 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
 use crate::keys::LaneKey;
 
-/// The number of lanes for each broker with acks=all. A connection then stands still until the
-/// followers have its batches, so more connections help. With acks=1, one connection keeps a broker
-/// busy.
+/// The number of lanes for each broker with acks=all. A connection then blocks until the followers
+/// have its batches, so more connections help. With acks=1, one connection keeps a broker busy.
 const LANES_ACKS_ALL: i32 = 3;
 
 /// The destination's leader of a partition, as appends see it.
@@ -18,8 +17,8 @@ pub(crate) struct DestinationLeader {
     leader: Option<(BrokerId, LeaderEpoch)>,
     /// How often the lane had lost its connection when the machine last read the leader's log.
     lane_losses: u64,
-    /// This process has filled a hole of the partition. The batch in front of each further hole
-    /// waits for the followers.
+    /// This process has filled a hole in the partition. The batch before each further hole waits
+    /// for the followers.
     has_holes: bool,
     /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier
     /// leaders are void.

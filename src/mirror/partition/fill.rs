@@ -1,5 +1,5 @@
-//! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must
-//! not choose a way itself: [`choose`] does.
+//! The offsets without records that a partition has yet to fill, and its recorded [`FillStage`].
+//! Must not choose the fill method: [`choose`] does.
 
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ impl Partition {
         }
     }
 
-    /// The rest of the prefix; else the gap in front of the queue; else the holes up to the last
-    /// stable offset, judged by the last response. `None` if no hole is in sight.
+    /// The next range to fill: the rest of the prefix, the gap before the queue, or the holes up to
+    /// the last stable offset as estimated from the last response. `None` if no hole is known.
     pub(crate) fn stretch(&self) -> Option<Stretch> {
         if let Some(prefix) = self.state().prefix() {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);
@@ -138,7 +138,7 @@ impl Partition {
         Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 
-    /// The way for the [stretch](Self::stretch) ahead.
+    /// The fill method for the [next range](Self::stretch).
     pub(crate) fn way(&self, cx: &Context) -> Option<Way> {
         Some(choose(self.stretch()?, self.means(cx)))
     }

@@ -113,8 +113,8 @@ impl Partition {
         let epoch = aligned.source_epoch;
         self.queue.take_alignment(epoch, aligned.left_out);
 
-        // The queue may drop this epoch. If the turn copies no batch, the way back has no other
-        // proof that the records were copied.
+        // The queue may drop this epoch. If this turn copies no batch, the reverse mirror has no
+        // other proof that the records were copied.
         let ids = self.ids();
         let newest_turn = self.newest_turn(cx);
         self.own_turn

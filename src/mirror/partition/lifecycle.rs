@@ -71,8 +71,8 @@ impl Partition {
         self.on(error, cx, effects);
     }
 
-    /// Fails a partition whose next batch cannot be copied, once everything in front of the batch
-    /// is appended.
+    /// Fails a partition whose next batch cannot be copied, once all earlier batches have been
+    /// appended.
     pub(crate) fn fail_if_blocked(&mut self, cx: &Context, effects: &mut Effects) {
         if let Some((kind, reason)) = self.queue.reading().blockage()
             && self.queue.is_empty()

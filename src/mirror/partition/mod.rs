@@ -99,7 +99,8 @@ pub(crate) struct Partition {
     listed_source_end: i64,
     /// The first offset of a late start.
     first_offset: i64,
-    /// On the way back of a late start, the destination keeps its records below this offset.
+    /// For the reverse of a mirror that skipped old records: the destination keeps its records
+    /// below this offset.
     kept_below: i64,
     /// When this process took the partition.
     owned_since: Instant,
@@ -650,7 +651,7 @@ impl Partition {
 
     /// The time since the copy was last seen to have every offset of the source.
     fn age(&mut self, now: Instant) -> Option<Duration> {
-        // A repair can delete the whole copy before this partition begins anew.
+        // A repair can delete the whole copy before this partition restarts.
         if self.recorded().value().has_failed_for_good() || self.has_unreplicated_source {
             return None;
         }
@@ -660,8 +661,8 @@ impl Partition {
         Some(now.saturating_duration_since(complete_at))
     }
 
-    /// The age that bounds the loss of a failover without the source. Nobody can then tell whether
-    /// the first records that the copy is missing have expired there.
+    /// The age that bounds the loss of a failover while the source is unreachable. It is then
+    /// impossible to tell whether the oldest records that the copy is missing have expired there.
     fn age_without_source(&mut self, now: Instant) -> Option<Duration> {
         let starts = self.logs.destination_start.zip(self.logs.source_start);
         let starts_late = starts.is_some_and(|(copy, source)| copy > source.max(self.first_offset));

@@ -296,7 +296,7 @@ impl Queue {
         self.entries.iter()
     }
 
-    /// The batches in front of the next hole.
+    /// The batches before the next hole.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &RawBatch> {
         self.entries.iter().map_while(|entry| match entry {
             Entry::Batch(queued) => Some(&queued.batch),
@@ -406,7 +406,7 @@ impl Queue {
         }
     }
 
-    /// Adds an entry to `entries`. A hole extends the hole in front of it, unless that hole is the
+    /// Adds an entry to `entries`. A hole is merged with the preceding hole, unless that one is the
     /// first entry and `is_filling`.
     fn place(&mut self, entry: Entry, is_filling: bool) {
         let last_may_grow = self.entries.len() > usize::from(is_filling);
@@ -655,9 +655,9 @@ impl Queue {
         self.flow = Flow::Free;
     }
 
-    /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in
-    /// front of the batches has to be done before they can be appended, and they are not fetched
-    /// until then. A hole in front stays: it takes no memory, and it still has to be filled.
+    /// Frees the memory of a queue that has been stalled for too long. With `comes_first`, other
+    /// work must complete before the batches can be appended, and they are not fetched again until
+    /// then. A leading hole stays, because it takes no memory and still has to be filled.
     pub(super) fn check_stall(
         &mut self,
         is_stalled: bool,

@@ -68,7 +68,7 @@ impl StopAccount {
     }
 
     pub(super) fn leave_behind(&mut self, shortfall: Shortfall) {
-        // The source may have got records since its last answer.
+        // The source may have received records since its last response.
         self.source_end = None;
         self.shortfall = Some(shortfall);
     }
@@ -198,7 +198,7 @@ impl StopAccount {
                 decided_end: self.has_answer.then_some(self.decided_end),
                 most_records: self.missing_offsets(copy),
                 decided_records: self.decided_end.saturating_sub(copy.end).max(0),
-                // A source that answers can have got records during the stop.
+                // A reachable source may have received records during the stop.
                 age: if self.has_answer { None } else { self.age },
                 ..stopped
             },

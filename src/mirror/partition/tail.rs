@@ -51,7 +51,7 @@ impl Tail {
         self.unconfirmed
     }
 
-    /// The part of `end` in front of the unconfirmed offsets.
+    /// `end`, capped at the first unconfirmed offset.
     pub(super) fn limit(&self, end: i64) -> i64 {
         self.unconfirmed
             .map_or(end, |offsets| end.min(offsets.first_offset))

@@ -65,7 +65,7 @@ struct Led {
 #[derive(Debug)]
 pub(crate) struct BegunOrder {
     pub(crate) order: Order,
-    /// The right to carry out the order.
+    /// Authorizes this process to carry out the order.
     pub(crate) permit: Permit,
     /// The counter for the offset that all replicas have reached.
     pub(crate) reached: Arc<AtomicI64>,
@@ -219,8 +219,8 @@ impl Partition {
         pauses.then_some(error)
     }
 
-    /// Notes the offsets that all replicas have got. False if there are none. A stop may end
-    /// without another comparison, so the history needs them now.
+    /// Records the offsets that all replicas have received, and returns false if there are none. A
+    /// stop may complete without another comparison, so the history needs them now.
     fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
         let order = &led.order;
         let reached = led.reached.load(Ordering::Relaxed);

@@ -22,7 +22,8 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
         return Duration::ZERO;
     }
 
-    // One round finds the commit in front of the deletion, and a later round writes it.
+    // One round reads the offset that was committed before the deletion, and a later round syncs
+    // it.
     let for_rounds = groups.interval.saturating_mul(2);
 
     // A new group gets a record in its first round, so its topic has the whole delay in time.

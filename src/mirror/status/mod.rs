@@ -234,7 +234,7 @@ pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx
 struct Summary {
     source_reachable: bool,
     mirroring: usize,
-    /// Partitions that are MIRRORING, but stand still or get no response from the source.
+    /// Partitions that are MIRRORING, but are stalled or get no response from the source.
     waiting: usize,
     aligning: usize,
     failed: usize,

@@ -20,8 +20,8 @@ use crate::offsets::READ_TIMEOUT;
 use crate::partition::{Partition, Partitions};
 use crate::response::{PartitionResponse, Response};
 
-/// If the last stable offset stands still for this long with records behind it, truemirror reads
-/// the reason at the source.
+/// If the last stable offset does not advance for this long although there are later records,
+/// truemirror asks the source which transaction is open.
 const STANDS_STILL: Duration = Duration::from_secs(5);
 
 /// The pause between two such reads.
@@ -51,8 +51,8 @@ fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>>
     }
 }
 
-/// The wait of a MIRRORING partition with undecided records. It begins anew when the last stable
-/// offset moves.
+/// How long a MIRRORING partition has been blocked by open transactions. It resets when the last
+/// stable offset advances.
 fn held_back_now(partition: &Partition, now: Instant) -> Option<HeldBack<Instant>> {
     let logs = partition.logs();
     let has_open_transaction = partition.shown_state() == PartitionState::Mirroring

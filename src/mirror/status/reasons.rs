@@ -274,7 +274,7 @@ fn distant_source(
     Some(format!("{}; {}", need.found, need.remedy))
 }
 
-/// The first thing that stops a record on its way, for a partition that stands still.
+/// The first stage of the data path at which a stalled partition is blocked.
 fn blocker(partition: &Partition, cx: &Context) -> String {
     let name = partition.name();
     let machine = partition.machine();

@@ -1,4 +1,4 @@
-//! Names the partitions that stand still in the log. Must not change a partition's work.
+//! Logs the partitions that are stalled. Must not change a partition's work.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The way of a partition to STOPPED: collects the facts for `domain::partition`, and reads where
-//! the source's log ends. Must not decide when a partition is stopped.
+//! Takes a partition to STOPPED: collects the facts for `domain::partition`, and reads the source's
+//! end offset. Must not decide when a partition is stopped.
 
 mod source_liveness;
 mod undecided;

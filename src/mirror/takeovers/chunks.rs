@@ -110,8 +110,8 @@ impl Chunks {
         self.ready.pop_front()
     }
 
-    /// Takes the batches of a response. After an error, the batches in front of it stay. The append
-    /// path then finds the error again, and reports it with its remedy.
+    /// Takes the batches of a response. After an error, the earlier batches are kept. The append
+    /// path then hits the same error, and reports it.
     pub(super) fn take(
         &mut self,
         batches: &[RawBatch],

@@ -138,8 +138,8 @@ fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) ->
     })
 }
 
-/// True if the log stands still on all replicas, and this process may change it. Each tick asks
-/// again.
+/// True if no replica's log is changing, and this process may change it. It is checked on every
+/// tick.
 fn is_ready(partition: &Partition, cx: &Context) -> bool {
     let name = partition.name();
     // Only a partition that knows its position can fix the goal of its stop.

@@ -1,4 +1,4 @@
-//! Errors of requests about ACLs, with the command that grants a missing right. Must not send a
+//! Errors from ACL requests, with the command that grants a missing permission. Must not send a
 //! request.
 
 use truemirror_coordinator::Unavailable;
@@ -44,8 +44,8 @@ impl From<Unavailable> for AclError {
     }
 }
 
-/// Classifies the error of a request. If a right is missing, the text names the command that grants
-/// `operation` on the cluster.
+/// Classifies the error of a request. For an authorization failure, the text includes the command
+/// that grants `operation` on the cluster.
 pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
     let side = tools.side();
     let message = chain(error).to_string();
@@ -66,8 +66,7 @@ pub(crate) fn at_destination(destination: &Cluster, error: &AdminError) -> AclEr
     acl_error(&destination.tools(), error, "Alter")
 }
 
-/// The command that grants the right to change rules, if this refusal says that the right is
-/// missing.
+/// The command that grants permission to change ACLs, if this is an authorization failure.
 pub(crate) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
     match refusal.code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {

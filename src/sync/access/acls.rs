@@ -320,8 +320,8 @@ impl AclCopy {
         (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT
     }
 
-    /// The ACLs that the source has from the destination. Their copies would bring a revoked right
-    /// back.
+    /// The ACLs that were synced from the destination to the source. Syncing them back would
+    /// restore a revoked permission.
     async fn returning_acls(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.context.source.view().prefix().is_empty() {
             return Ok(BTreeSet::new());
@@ -478,8 +478,8 @@ impl AclCopy {
     }
 }
 
-/// Checks the right to change ACLs before any is recorded. Otherwise every round would record ACLs
-/// that are then refused.
+/// Checks the permission to change ACLs before recording any. Otherwise every round would record
+/// ACLs that are then rejected.
 async fn require_alter(
     destination: &Cluster,
     connection: &Connection,

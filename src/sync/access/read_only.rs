@@ -343,7 +343,7 @@ struct ReadOnlyCheck {
     states_version: watch::Receiver<u64>,
     checks: Checks,
     denial_watch: DenialWatch,
-    /// Whether our principal is a super user, and when that was found out.
+    /// Whether our principal is a superuser, and when that was determined.
     principal: Option<(Principal, Instant)>,
 }
 

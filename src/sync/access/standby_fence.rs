@@ -53,8 +53,8 @@ pub async fn run(
 #[derive(Default, PartialEq, Eq)]
 struct Checked {
     topics: BTreeSet<Arc<str>>,
-    /// The mirror records an ACL before it creates it. So a new writer is denied about when it gets
-    /// its right.
+    /// The mirror records an ACL before it creates it. So a new producer is fenced at about the
+    /// time that it is granted Write.
     copied_rights: BTreeSet<AclRule>,
 }
 

@@ -1,11 +1,11 @@
-//! Finds out whether our principal is a super user at the destination: ACLs do not apply to super
-//! users. Must not deny anything that somebody uses.
+//! Determines whether our principal is a superuser on the destination, and so exempt from ACLs.
+//! Must not deny access to anything that is in use.
 //!
-//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary
-//! principal everything. A DENY tells the two apart: it beats every ALLOW, and only super users are
-//! exempt. So a test ACL denies everybody to describe a group that does not exist. Every broker
-//! gets a request for that group, and the ACL is removed. Before that, simple requests may already
-//! show that the principal is no super user.
+//! No Kafka request reveals this. Brokers hide `super.users`, and ACLs can allow an ordinary
+//! principal everything. A DENY tells the two apart, because it overrides every ALLOW and only
+//! superusers are exempt. So a test ACL denies Describe on a nonexistent group to all users. Each
+//! broker is asked to describe that group, and the ACL is then removed. Simpler requests come
+//! first, and may already rule out a superuser.
 //!
 //! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it
 //! is removed, as for copied ACLs. If this process crashes in between, the next one removes the
@@ -45,7 +45,7 @@ const POLL_PAUSES: Backoff = Backoff {
     cap: Duration::from_millis(500),
 };
 
-/// Whether our principal is a super user.
+/// Whether our principal is a superuser.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Principal {
     /// ACLs do not apply to it at these brokers.
@@ -59,16 +59,16 @@ fn retriable(message: String) -> AclError {
 }
 
 impl MirrorContext {
-    /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the
-    /// time, in milliseconds since 1970.
+    /// Determines whether our principal is a superuser on every reachable broker. `now_ms` is the
+    /// Unix time in milliseconds.
     pub(crate) async fn test_principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
         let group = probe_group(random());
         let rule = probe(&group);
 
-        // A super user passes the following requests, and they change nothing. After a refusal
-        // no test ACL is needed.
+        // These read-only requests always succeed for a superuser. If one is denied, no test ACL is
+        // needed.
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let message = "it is not authorized to describe ACLs";
@@ -145,8 +145,7 @@ impl MirrorContext {
         Ok(Principal::SuperUser(tested))
     }
 
-    /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all
-    /// the same.
+    /// Waits until a broker has applied the test ACL. True if it still lets us describe the group.
     async fn is_exempt_from(
         &self,
         connection: &Connection,

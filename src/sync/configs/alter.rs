@@ -19,7 +19,7 @@ pub(crate) struct Altered {
     pub(crate) taken: Vec<(Arc<str>, ConfigChange)>,
     /// Keys that the destination refuses with these values.
     pub(crate) refused: Vec<RefusedChange>,
-    /// Topics for which the destination refuses every change, now or for good.
+    /// Topics for which the destination rejects every change, temporarily or permanently.
     pub(crate) failed: Vec<(Arc<str>, Refusal)>,
 }
 

@@ -143,8 +143,8 @@ impl FillConfigs {
 
         let states = self.context.states.clone();
         let mirror = Arc::clone(&self.context.mirror);
-        // The read model can lag. The coordinator's response has the values to restore, and gives
-        // the right to change the configs.
+        // The read model can lag. The coordinator's response has the values to restore, and
+        // authorizes the config change.
         let recorded = states.record_fill_configs(&mirror, differing).await;
         let mut due: Vec<(Arc<str>, Vec<ConfigChange>)> = Vec::new();
         for (fill_topic, restored) in recorded.map_err(message)? {

@@ -288,7 +288,7 @@ impl CommitWait {
         self.commits.clear(waiting_from);
     }
 
-    /// Ends each log in front of a misplaced request. Removes a log whose end cannot be read.
+    /// Caps each end offset before a misplaced request. Removes a log whose end cannot be read.
     pub(super) async fn limit_to_confirmed(&mut self, context: &MirrorContext, logs: &mut Logs) {
         let mut ends = logs
             .iter()
@@ -329,8 +329,9 @@ impl CommitWait {
             if let Some(log) = logs.get(name).filter(|log| commit.offset < *log.start()) {
                 *commit = commit_of(*log.start());
 
-                // The owners delay their trims for as long as a commit can wait, but a new
-                // coordinator begins its wait anew. The group then passes records without a wait.
+                // The owners delay DeleteRecords for as long as an offset can wait, but a new
+                // coordinator restarts that wait. The log start can then overtake the group, which
+                // moves it forward without waiting.
                 if current.is_some() {
                     self.marks.pass_all(Instant::now());
                 }

@@ -229,7 +229,7 @@ impl GroupConfigCopy {
             match values {
                 Ok(values) if values.is_empty() && !copied.contains(&group) => {}
                 Ok(values) => groups.push((group, values)),
-                // The right is optional, and the group may have no configs.
+                // The permission is optional, and the group may have no configs.
                 Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {
                     self.log_denied_once(&group);
                 }

@@ -73,7 +73,7 @@ impl SeenCommits {
 /// A broker has not responded, or a coordinator moves or loads. The next round tries again.
 struct TryAgain;
 
-/// The coordinator of a group and its commits. `None` if the cluster refuses them for good.
+/// A group's coordinator and committed offsets. `None` after a non-retriable error.
 async fn read_commits(
     cluster: &Cluster,
     group: &Arc<str>,

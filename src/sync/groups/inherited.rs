@@ -1,8 +1,7 @@
-//! Takes over the commits that the destination has from before a copy: after a repair, and on the
-//! way back. Moves a group back if it has read records that the log does not have any more, and
-//! gives it back the commits that Kafka has deleted with a recreated topic.
-//! Must not read the source, nor apply the filter of groups: every group of the destination would
-//! skip records.
+//! Corrects the consumer offsets that the destination has from before a repair or a change of
+//! direction. Rewinds a group that consumed records which the log no longer has, and restores the
+//! offsets that Kafka deleted with a recreated topic. Must not read the source or apply the group
+//! filter, because any group on the destination could skip records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,7 +97,8 @@ impl Rewind {
         }
     }
 
-    /// The next commit on the way to the `goal` that the group has lost, if it needs one.
+    /// The next offset to commit while the log grows back to `goal`, the offset that the group
+    /// lost.
     fn restore(
         &mut self,
         name: &TopicPartition,

@@ -20,8 +20,8 @@ pub(crate) struct RoundRecords {
     states: Handle,
     mirror: Arc<str>,
     pub(crate) all: GroupRecords,
-    /// The records whose group has got a safe commit in a recreated topic in this round, and keeps
-    /// its limits only until the copy has grown.
+    /// The records of groups that received a safe offset in a recreated topic in this round. They
+    /// keep their limits only until the copy has grown.
     pub(crate) awaiting_copy: Vec<GroupKey>,
 }
 

@@ -37,7 +37,7 @@ pub(super) struct RoundStats {
     /// on the destination.
     pub(super) has_uncopied_commits: bool,
     pub(super) failed: u64,
-    /// The groups for which a right on the group or on a topic is missing.
+    /// The groups for which a group or topic permission is missing.
     pub(super) denied: BTreeSet<Arc<str>>,
     /// The groups whose offsets the round has not found equal on both clusters.
     pub(super) unequal: BTreeSet<Arc<str>>,

@@ -13,9 +13,9 @@ use super::invalid_commits::commit_of;
 /// The most waiting commits of a group in a partition. A further one replaces the newest.
 const MOST_COMMITS: usize = 64;
 
-/// True if the source's commit stands for work that the group's commit at the destination does not
-/// stand for. Consumers that work in parallel list finished records in the metadata, so new
-/// metadata counts too. A lower offset only repeats records.
+/// True if the source's offset covers work that the destination's offset does not. Parallel
+/// consumers list completed records in the metadata, so new metadata counts too. A lower offset
+/// only repeats records.
 pub(super) fn is_ahead(source: &Committed, destination: Option<&Committed>) -> bool {
     destination
         .is_none_or(|destination| source.offset >= destination.offset && source != destination)

@@ -103,7 +103,7 @@ impl Jobs {
         self.last_reads().recent(max_age)
     }
 
-    /// True once after a job has recovered, or after a group has got members on the destination.
+    /// True once after a job has recovered, or after a group has gained members on the destination.
     #[doc(hidden)]
     pub fn take_news(&self) -> bool {
         std::mem::take(&mut self.last_reads().has_news)

@@ -178,7 +178,7 @@ impl Context {
     }
 
     /// The current record of a topic. Only the mirror's coordinator gets a response, so the
-    /// response is also the right to act.
+    /// response also authorizes it to act.
     pub(super) async fn read_record(
         &self,
         topic: &Arc<str>,

@@ -94,9 +94,9 @@ impl Endings {
         }
     }
 
-    /// A command belongs to the topic that it has made writable. So its record stays when the other
-    /// cluster is built anew, and goes when two listings in a row lack that topic. The planner
-    /// ignores the record from the first of them on.
+    /// A command applies to the topic that it made writable. Its record therefore survives a
+    /// rebuild of the other cluster, and is removed when that topic is missing from two consecutive
+    /// listings. The planner ignores it after the first.
     fn forget_commands(
         &mut self,
         context: &Arc<Context>,

@@ -2,8 +2,8 @@
 //! truemirror can write then, and clients still cannot. Must not decide whom to deny:
 //! `domain::topics::write_fence` does.
 //!
-//! A super user keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for
-//! all users. They are in force before that ACL goes, so clients find no gap. The stop of the topic
+//! A superuser adopts the ACL. Any other principal replaces it with deny ACLs for the named
+//! producers. These take effect first, so the topic is never unprotected. Stopping the topic
 //! removes them.
 
 use std::collections::BTreeMap;

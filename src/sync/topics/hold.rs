@@ -70,8 +70,8 @@ pub(super) async fn hold_or_wait(
         return result.await;
     }
 
-    // A topic that is being stopped stays held, but is not held anew. A silent source must not
-    // delay its restore.
+    // A topic that is being stopped keeps its config overrides, but they are not reapplied. An
+    // unreachable source must not delay restoring its configs.
     tokio::select! {
         biased;
         result = elsewhere => result,
@@ -81,9 +81,9 @@ pub(super) async fn hold_or_wait(
     }
 }
 
-/// A created topic has the held configs at once, but only [`hold`] records its id, which a way back
-/// needs. A process that is about to coordinate the mirror must not skip that. After the deadline
-/// the copy begins anyway: an older coordinator may never record the id.
+/// A new topic is created with its config overrides, but only [`hold`] records its id, which a
+/// reverse mirror needs. A process that is about to coordinate the mirror must not skip that. After
+/// the deadline, mirroring starts anyway, because an older coordinator may never record the id.
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);
@@ -294,8 +294,8 @@ async fn note_start_of_copy(
     Ok(())
 }
 
-/// A created topic has its held configs already. Without this empty change, only the failover would
-/// show that truemirror lacks the right to restore them.
+/// A new topic already has its config overrides. Without this empty change, a missing AlterConfigs
+/// permission would go unnoticed until the failover.
 async fn ensure_restorable(
     context: &Context,
     connection: &Connection,

@@ -109,7 +109,7 @@ pub struct TopicsOptions {
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before a topic is deleted.
     pub rescue: bool,
-    /// Offsets that may be filled in front of a log that begins above 0.
+    /// The most offsets to fill before the source's log start offset.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.

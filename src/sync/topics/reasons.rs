@@ -106,7 +106,8 @@ pub(super) async fn begin_anew(
     .await
 }
 
-/// Keeps the topic as it is. The partitions that differ become FAILED for good, with the obstacle.
+/// Leaves the topic unchanged. The diverged partitions become FAILED without retries, with the
+/// cause in their reason.
 pub(super) async fn give_up(
     context: &Context,
     topic: &Arc<str>,

@@ -1,7 +1,6 @@
-//! Repairs a destination topic that differs from its source: deletes it and creates it anew, or has
-//! `truncate` remove the records that only it has. The mirror's coordinator does this, and all
-//! other processes follow. Must not decide: `domain::failback::recreate` does. Must never delete a
-//! topic by its name.
+//! Repairs a diverged destination topic, by recreating it or by calling `truncate`. The mirror's
+//! coordinator does this, and all other processes follow. Must not decide:
+//! `domain::failback::recreate` does. Must never delete a topic by name.
 //!
 //! # Why a deletion is safe
 //!
@@ -69,7 +68,7 @@ const MOST_ACTS: usize = 10;
 enum ActOutcome {
     /// The next act follows.
     Continue,
-    /// The topic stays. Its partitions begin anew with this reason.
+    /// The topic is kept, and its partitions restart with this reason.
     Kept(&'static str),
 }
 
@@ -219,7 +218,8 @@ async fn run_acts(
                     use_permit(context, topic, ends).await?;
                 }
                 begin_anew(context, topic, topic_id, reason).await?;
-                // Owners begin anew when the record of the topic has its id and no mark.
+                // The owners restart their partitions once the topic's record has the new id and no
+                // repair mark.
                 remove_mark(context, topic, ids(topic_id)).await?;
                 if is_marked {
                     log_end_of_repair(context, topic, "the logs match, and mirroring continues");
@@ -448,7 +448,7 @@ async fn keep_commits(
     Ok(written.await?)
 }
 
-/// Sets the mark under which the owners of the topic's partitions stand still.
+/// Sets the repair mark, which makes the owners of the topic's partitions stop appending.
 async fn set_mark(
     context: &Context,
     topic: &Arc<str>,

@@ -116,7 +116,7 @@ async fn choose_rescue_topic(
     record: &TopicValue,
 ) -> Result<Arc<str>, StepError> {
     if let Some(name) = &record.rescue_topic {
-        // The topic can have got partitions since the rescue was interrupted.
+        // Partitions may have been added since the rescue was interrupted.
         let existing = at_destination(context, name).await?;
         if existing.is_none_or(|existing| count(&existing) >= count(subject.topics.destination)) {
             return Ok(Arc::clone(name));

@@ -1,5 +1,5 @@
-//! Reads the facts that can keep a repair from a topic, and records the facts for later repairs.
-//! Must not decide: `domain::failback::restraint` does.
+//! Reads the facts that can block a repair, and records those that later repairs need. Must not
+//! decide: `domain::failback::restraint` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ async fn is_of_client(
     }
 }
 
-/// The offset below which only the destination has records, on the way back of a late start.
+/// The offset below which only the destination has records, because the opposite mirror skipped
+/// them.
 fn only_original_below(
     context: &Context,
     topic: &Arc<str>,
@@ -71,8 +72,8 @@ pub(super) async fn destination_ends(
         .await
 }
 
-/// On the way back of a late start, keeps its offsets here too: a later process may not reach the
-/// state topic of the source in time.
+/// If the opposite mirror skipped old records, stores its start offsets here too. A later process
+/// may not reach the source's state topic in time.
 pub(super) async fn note_late_start(
     context: &Context,
     topic: &Arc<str>,
@@ -86,7 +87,7 @@ pub(super) async fn note_late_start(
         return Ok(());
     }
 
-    // On the way back, the destination has the original.
+    // For a reverse mirror, the destination has the original.
     let start = LateStart::new(offsets, ids.destination, ids.source);
     context.set_note(topic, Note::LateStart(start)).await
 }
@@ -170,7 +171,7 @@ pub(super) async fn restraint(
     Ok(is_written.then_some(Restraint::Written))
 }
 
-/// The number of offsets in front of a late start that the repair would delete.
+/// The number of offsets that the opposite mirror skipped, and that the repair would delete.
 fn offsets_only_at_destination(
     context: &Context,
     topic: &Arc<str>,

@@ -40,8 +40,8 @@ pub(super) struct StepQueue {
     /// another step.
     mutations: VecDeque<(Arc<str>, TopicWork)>,
     mutating: usize,
-    /// A topic is copied right after its hold, so holds do not wait until all other topics are
-    /// created.
+    /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
+    /// until all other topics are created.
     holds: VecDeque<Arc<str>>,
     holding: usize,
     /// Clients wait for these steps, so they have a queue of their own.

@@ -136,7 +136,7 @@ impl TopicTable {
         Effect::Retry
     }
 
-    /// The topics that failed for good and were then recovered by an operator.
+    /// The topics that failed permanently and were then recovered by an operator.
     pub(super) fn recovered(
         &mut self,
         context: &Arc<Context>,
@@ -219,7 +219,7 @@ fn of_topic<'s>(
     states.range(key(0)..=key(i32::MAX)).map(|(_, value)| value)
 }
 
-/// How many partitions a topic has, if all of them have failed for good; else 0.
+/// The topic's partition count if all of its partitions have failed permanently, otherwise 0.
 fn failed_partitions(states: &States, mirror: &Arc<str>, topic: &Arc<str>) -> i32 {
     let counted = of_topic(states, mirror, topic).try_fold(0_i32, |count, value| {
         value.has_failed_for_good().then(|| count.saturating_add(1))

@@ -72,8 +72,8 @@ fn unknown_transactions(subject: &Subject<'_>, cause: &TransactionsError) -> Ste
     ))
 }
 
-/// Fails if truemirror lacks the right to list transactions. Else says whether the destination can
-/// list them.
+/// Fails if truemirror is not authorized to list transactions. Otherwise returns whether the
+/// destination supports listing them.
 async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, StepError> {
     let listed = listing(
         subject.clusters.destination,

@@ -43,13 +43,13 @@ pub(super) struct Script {
     /// The remedy that runs the script with one command, if there is one.
     #[serde(skip)]
     pub(super) shortcut: Option<String>,
-    /// The script has the rights for drills, switches, replays and the way back.
+    /// The script has the permissions for drills, switches, replays and failback.
     #[serde(skip)]
     pub(super) is_complete: bool,
-    /// Who gets the rights. The script stands for each remedy with the same grantee.
+    /// The script replaces all individual grant commands for this principal and cluster.
     #[serde(skip)]
     pub(super) grantee: Option<Grantee>,
-    /// The rights that the cluster shows to be missing.
+    /// The permissions that are known to be missing.
     #[serde(skip)]
     pub(super) missing: Rights,
     /// The file of `--command-config`.

@@ -219,8 +219,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// The commits in copies that differ from those in the originals, unless their group runs there
-    /// by itself.
+    /// The offsets committed in copies that differ from those in the originals, except for groups
+    /// that consume the original directly.
     fn pending(
         &self,
         in_copies: &OffsetsByGroup,

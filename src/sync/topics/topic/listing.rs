@@ -82,8 +82,9 @@ impl Topic {
         }
 
         if context.is_recreating(&self.name) {
-            // No other step may create, widen or hold the topic. While the old topic exists, its
-            // partitions still have owners, which report that they stand still.
+            // No other step may create the topic, add partitions or change its configs. While the
+            // old topic exists, its partitions still need owners, which confirm that they have
+            // stopped appending.
             if let Some(copy) = copy
                 && !self.is_ready()
             {
@@ -97,8 +98,8 @@ impl Topic {
             && !known.is_zero()
             && (original.topic_id == known || self.is_untouched(context))
         {
-            // truemirror had no right to see the topic for a while, or it accepts the new topic
-            // like a process that missed the deletion.
+            // Either the topic was temporarily hidden by an ACL, or this process accepts the new
+            // topic, as one that missed the deletion would.
             self.deleted = false;
             self.phase.apply(Change::CopyGivenUp);
             self.hold_wanted = false;
@@ -275,7 +276,7 @@ impl Topic {
             return;
         }
 
-        // The way back of a stopped topic is no loop. A start lists the topic again before it
+        // Mirroring a stopped topic back is not a loop. A start lists the topic again before it
         // compares the logs.
         if self.seen.stop && self.is_ready() {
             claims.reverse_mirror = None;

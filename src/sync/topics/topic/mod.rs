@@ -82,15 +82,15 @@ impl Topic {
         }
     }
 
-    /// A topic that the state topic lists. `failed` is its number of partitions if all of them have
-    /// failed for good, else 0.
+    /// A topic that the state topic lists. `failed` is its partition count if all of its partitions
+    /// have failed permanently, otherwise 0.
     pub(super) fn recorded(name: &Arc<str>, record: &TopicValue, failed: i32) -> Self {
         let mut topic = Self::new(name);
         topic.entry.partitions = failed;
         topic.entry.source_topic_id = record.source_topic_id;
         topic.entry.destination_topic_id = record.destination_topic_id;
-        // A topic that failed for good is not begun anew, whatever topic has its name at the
-        // destination by now.
+        // A permanently failed topic is not restarted, even if the destination now has a different
+        // topic with its name.
         if failed > 0 && !record.destination_topic_id.is_zero() {
             topic.phase = Phase::Ready;
         }
@@ -205,8 +205,8 @@ impl Topic {
         self.put_off(context, &obstacle.reason(&context.mirror, &self.name));
     }
 
-    /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew
-    /// and requests the hold again.
+    /// Blocks the topic temporarily. Once the cause is gone, the data path compares both logs and
+    /// requests the config overrides again.
     fn put_off(&mut self, context: &Context, reason: &Reason) {
         self.phase.apply(Change::CopyGivenUp);
         self.hold_wanted = false;

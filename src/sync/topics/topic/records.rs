@@ -74,10 +74,10 @@ impl Topic {
         false
     }
 
-    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise, after the
-    /// next start, this process would copy records without the held configs. A permanent failure
-    /// ends too, because the source may have a new topic by then; if its cause has stayed, the next
-    /// listing finds it again. True if the gate has changed.
+    /// Resets the topic once the mirror's coordinator has restored its original configs. Otherwise
+    /// this process would mirror without the config overrides after the next start. It also clears
+    /// a permanent failure, because the source topic may have been recreated by then. If the cause
+    /// remains, the next listing finds it again. Returns true if the gate has changed.
     pub(super) fn follow_restore(&mut self, record: &TopicValue) -> bool {
         // Only a change counts: the read model can still show the record from before a new hold.
         let was_recorded = std::mem::replace(&mut self.seen.hold, !record.was_with_clients());
@@ -106,8 +106,8 @@ impl Topic {
                 context.settings.on_divergence != OnDivergence::Fail
                     && context.desired(name) == DesiredState::Mirroring
             };
-            // The reason can have the remedy of an earlier policy, or the error of a repair that
-            // nobody wants any more.
+            // The stored reason may contain advice for an earlier policy, or the error of a
+            // cancelled repair.
             let is_outdated =
                 || reasons::changed_reason(context, name, value, Repair::Unhindered).is_some();
             !id.is_zero()
@@ -135,8 +135,8 @@ impl Topic {
         states: Vec<&PartitionValue>,
         effects: &mut Effects,
     ) {
-        // A stopped partition was compared with an earlier topic, and so may be a partition that
-        // waits for an operator. Both are compared anew first.
+        // A stopped partition was compared with an earlier topic, and so may have been one that is
+        // waiting for an operator. Both are compared again first.
         let is_adopted = |value: &PartitionValue| {
             value.state != PartitionState::Stopped
                 && !value.has_failed_for_good()
