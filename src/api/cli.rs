@@ -7,7 +7,7 @@ pub use crate::legacy::cli::preflight::CheckArgs;
 
 pub mod check {
     pub use truemirror_preflight::check::{
-        Findings, GrantFlags, Grants, Table as CheckReport, TableRow as Row, Verdict,
+        CheckResult as Verdict, Findings, GrantFlags, Grants, Table as CheckReport, TableRow as Row,
     };
 
     pub use crate::legacy::cli::preflight::{check, check_with, grants};

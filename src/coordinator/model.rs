@@ -624,7 +624,7 @@ impl ReadModel {
     /// and the pattern of such a topic selects the new topic too. A topic with a pattern of its own
     /// is the next part of a migration.
     #[doc(hidden)]
-    pub fn holds_back(
+    pub fn defers(
         &self,
         mirror: &Arc<str>,
         topic: &Arc<str>,

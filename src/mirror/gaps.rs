@@ -102,7 +102,11 @@ pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
 
 /// Takes the next step towards the fill of a gap with empty records. Returns true if no control
 /// record or empty record may go out now. The next tick asks again.
-pub(crate) fn holds_back(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+pub(crate) fn delays_appends(
+    partition: &mut Partition,
+    cx: &Context,
+    effects: &mut Effects,
+) -> bool {
     let key = partition.key();
     let stage = partition.fill_stage();
     if partition.state().prefix().is_some() {

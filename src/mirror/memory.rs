@@ -24,7 +24,7 @@ pub(crate) struct Memory {
 
 /// Bytes that count against a broker's share until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct Reservation {
     pool: Arc<AtomicUsize>,
     bytes: usize,
     /// Bytes that were held earlier have a lower number.
@@ -33,7 +33,7 @@ pub(crate) struct Held {
     is_backlog: bool,
 }
 
-impl Held {
+impl Reservation {
     pub(crate) fn serial(&self) -> u64 {
         self.serial
     }
@@ -55,7 +55,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.pool.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -98,11 +98,11 @@ impl Memory {
 
     /// The free part of `broker`'s share.
     pub(crate) fn free_bytes(&self, broker: BrokerId) -> usize {
-        let held = self
+        let reservation = self
             .pools
             .get(&broker)
             .map_or(0, |pool| pool.load(Ordering::Relaxed));
-        self.share_bytes().saturating_sub(held)
+        self.share_bytes().saturating_sub(reservation)
     }
 
     /// The part of a share for the responses of all long polls. An idle long poll holds its memory
@@ -138,7 +138,7 @@ impl Memory {
 
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have
     /// already arrived.
-    pub(crate) fn hold(&mut self, broker: BrokerId, bytes: usize) -> Held {
+    pub(crate) fn reserve_for(&mut self, broker: BrokerId, bytes: usize) -> Reservation {
         // A response or a job can end after its broker has lost its last partition. The broker gets
         // no share again.
         let Some(pool) = self.pools.get(&broker).map(Arc::clone) else {
@@ -147,7 +147,7 @@ impl Memory {
 
         pool.fetch_add(bytes, Ordering::Relaxed);
         self.serial = self.serial.saturating_add(1);
-        Held {
+        Reservation {
             pool,
             bytes,
             serial: self.serial,
@@ -157,12 +157,12 @@ impl Memory {
 
     /// Takes `bytes` out of all shares. They are free to use once the memory [is within its
     /// limit](Self::is_within_limit).
-    pub(crate) fn reserve(&mut self, bytes: usize) -> Held {
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Reservation {
         let pool = Arc::new(AtomicUsize::new(bytes));
         self.outside_shares
             .retain(|pool| pool.load(Ordering::Relaxed) > 0);
         self.outside_shares.push(Arc::clone(&pool));
-        Held {
+        Reservation {
             pool,
             bytes,
             serial: self.serial,
@@ -192,7 +192,7 @@ mod tests {
     fn a_full_share_leaves_the_others_theirs() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(1), BrokerId(2), BrokerId(3)]);
-        let held = memory.hold(BrokerId(1), 40);
+        let reservation = memory.reserve_for(BrokerId(1), 40);
         assert_eq!(
             (
                 memory.free_bytes(BrokerId(1)),
@@ -201,7 +201,7 @@ mod tests {
             (0, 30)
         );
         assert_eq!(memory.held_bytes(), 40);
-        drop(held);
+        drop(reservation);
         assert_eq!(memory.free_bytes(BrokerId(1)), 30);
     }
 
@@ -209,10 +209,10 @@ mod tests {
     fn a_reservation_shrinks_the_shares_and_waits_for_them() {
         let mut memory = Memory::new(Arc::new(100.into()));
         memory.set_brokers([BrokerId(1)]);
-        let held = memory.hold(BrokerId(1), 90);
+        let reservation = memory.reserve_for(BrokerId(1), 90);
         let reserved = memory.reserve(25);
         assert!(!memory.is_within_limit());
-        drop(held);
+        drop(reservation);
         assert!(memory.is_within_limit());
         assert_eq!(memory.free_bytes(BrokerId(1)), 75);
         drop(reserved);
@@ -223,7 +223,7 @@ mod tests {
     fn late_bytes_give_a_former_leader_no_share() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(2)]);
-        let late = memory.hold(BrokerId(1), 10);
+        let late = memory.reserve_for(BrokerId(1), 10);
         assert_eq!(memory.free_bytes(BrokerId(2)), 80);
         drop(late);
         assert_eq!(memory.free_bytes(BrokerId(2)), 90);
@@ -233,7 +233,7 @@ mod tests {
     fn shares_follow_the_brokers() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(1)]);
-        let held = memory.hold(BrokerId(1), 10);
+        let reservation = memory.reserve_for(BrokerId(1), 10);
         memory.set_brokers([BrokerId(1), BrokerId(2)]);
         assert_eq!(
             (
@@ -248,7 +248,7 @@ mod tests {
             (80, 10),
             "what was for the lost broker is still there"
         );
-        drop(held);
+        drop(reservation);
         assert_eq!(memory.free_bytes(BrokerId(2)), 90);
     }
 }

@@ -98,7 +98,7 @@ impl Ownership {
     }
 
     /// True while this process has the lease, and has owned the partition without a break.
-    pub(crate) fn holds(&self, partition: &TopicPartition) -> bool {
+    pub(crate) fn owns(&self, partition: &TopicPartition) -> bool {
         // Keep this order: the membership shows a gap before the lease returns.
         self.group.may_decide(partition) && self.group.membership().borrow().gaps == self.gaps
     }
@@ -132,7 +132,7 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    pub(crate) fn holds(&self, partition: &TopicPartition) -> bool {
-        self.issuer.strong_count() > 0 && self.ownership.holds(partition)
+    pub(crate) fn covers(&self, partition: &TopicPartition) -> bool {
+        self.issuer.strong_count() > 0 && self.ownership.owns(partition)
     }
 }

@@ -176,7 +176,7 @@ async fn send_removals(
     // The partition may have been reassigned while the connection was being opened.
     let (sent, outdated): (Vec<_>, Vec<_>) = removals
         .iter()
-        .partition(|removal| removal.permit.holds(&removal.partition));
+        .partition(|removal| removal.permit.covers(&removal.partition));
     let starts: Vec<_> = sent
         .iter()
         .map(|removal| (removal.partition.clone(), removal.start))
@@ -319,7 +319,7 @@ pub(crate) fn compare_starts(
     effects: &mut Effects,
 ) {
     // The next read of the starts tries again.
-    if !partition.is_copied() || source_start.is_none() || !cx.ownership.holds(partition.name()) {
+    if !partition.is_copied() || source_start.is_none() || !cx.ownership.owns(partition.name()) {
         return;
     }
 
@@ -364,7 +364,7 @@ pub(crate) fn find_missed_deletions(
         if recorded.data_loss().uncertain_from.is_none()
             && partition.follows_source()
             // Another owner may have kept up.
-            && cx.ownership.holds(name)
+            && cx.ownership.owns(name)
         {
             partition.check_missed_deletions(partition.lag(now), cx, effects);
         }

@@ -59,8 +59,7 @@ impl StateWriter {
                 return false;
             };
 
-            let must_wait =
-                writes.len() >= WRITES_TOGETHER || !cx.ownership.holds(partition.name());
+            let must_wait = writes.len() >= WRITES_TOGETHER || !cx.ownership.owns(partition.name());
             if !must_wait && let Some(write) = partition.recorded_mut().begin_write() {
                 sent_writes.push((*key, write.clone()));
                 writes.push((partition.state_key(cx), write));

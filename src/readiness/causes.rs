@@ -27,7 +27,7 @@ pub(crate) enum UnreadyCause {
     /// Another mirror has the topic, or has left it to its clients.
     Refused(TopicObstacle),
     /// The pair does not know which topic is the original.
-    Undecided,
+    NoActiveCluster,
     /// The original is deleted, and its copy is still there.
     SourceGone,
     /// The same, but the source has a new topic of that name.
@@ -83,7 +83,9 @@ impl PlannedRole {
             Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) if may_belong_to_source => {
                 Self::Moves
             }
-            Act::Wait(WaitCause::Undecided) if mirror_leads => Self::Stuck(UnreadyCause::Undecided),
+            Act::Wait(WaitCause::NoActiveCluster) if mirror_leads => {
+                Self::Stuck(UnreadyCause::NoActiveCluster)
+            }
             Act::Wait(WaitCause::Deleted) => Self::Stuck(UnreadyCause::OnlyCopy),
             Act::Wait(WaitCause::OnlyAtStandby) => Self::Stuck(UnreadyCause::OnlyAtStandby),
             Act::Release | Act::Wait(_) => Self::Unchanged,
@@ -420,7 +422,7 @@ mod tests {
     #[test]
     fn a_topic_of_a_pair_moves_unless_the_plan_knows_better() {
         use PlannedRole::{Moves, Stuck, Unchanged};
-        use WaitCause::{Deleted, OnlyAtStandby, PairUnread, Undecided};
+        use WaitCause::{Deleted, NoActiveCluster, OnlyAtStandby, PairUnread};
 
         let cases = [
             (Act::Copy, Direction::Source, true, Moves),
@@ -432,12 +434,17 @@ mod tests {
                 Unchanged,
             ),
             (
-                Act::Wait(Undecided),
+                Act::Wait(NoActiveCluster),
                 Direction::Open,
                 true,
-                Stuck(UnreadyCause::Undecided),
+                Stuck(UnreadyCause::NoActiveCluster),
             ),
-            (Act::Wait(Undecided), Direction::Open, false, Unchanged),
+            (
+                Act::Wait(NoActiveCluster),
+                Direction::Open,
+                false,
+                Unchanged,
+            ),
             (
                 Act::Wait(Deleted),
                 Direction::Destination,

@@ -13,7 +13,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::applications::application_of;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_inventory::ClusterInventory;
-use truemirror_rescue::replay::{Journal, Reach, Site, are_computed_again};
+use truemirror_rescue::replay::{Journal, NamedCluster, Reach, are_computed_again};
 
 use crate::Severity::Task;
 use crate::first_copy::sum_of_ends;
@@ -44,8 +44,8 @@ fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
     record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
 }
 
-fn site_of(inventory: &ClusterInventory) -> Site {
-    Site {
+fn site_of(inventory: &ClusterInventory) -> NamedCluster {
+    NamedCluster {
         name: inventory.name().into(),
         cluster: inventory.cluster.clone(),
     }

@@ -431,7 +431,7 @@ impl MirrorView<'_> {
             }
             UnreadyCause::Failed(_) => self.failure_finding(detail, &problem.reason, topics),
             UnreadyCause::Repairing => self.repair_finding(topics),
-            UnreadyCause::Undecided => {
+            UnreadyCause::NoActiveCluster => {
                 let text = format!(
                     "both clusters have {words} and neither has been made active, so nothing is \
                      being mirrored"

@@ -23,7 +23,7 @@ const COMPARED_AT_ONCE: usize = 4;
 /// The result of comparing a topic with its source. The variants are ordered from the best to the
 /// worst, and a topic has the worst verdict of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum TopicComparison {
     Same,
     /// A partition is ahead only by the control record of a stop, so the copy can go on.
     BehindStop(String),
@@ -45,21 +45,21 @@ pub fn rescue_starts_of(surpluses: &[(i32, Surplus)]) -> Vec<(i32, i64)> {
 
 impl Subject<'_> {
     /// Compares these partitions in order, up to the first one that differs.
-    pub async fn compare(&self, partitions: Vec<i32>) -> Verdict {
+    pub async fn compare(&self, partitions: Vec<i32>) -> TopicComparison {
         let verdicts = stream::iter(partitions).map(|index| self.compare_partition(index));
         let mut verdicts = verdicts.buffered(COMPARED_AT_ONCE);
 
-        let mut worst = Verdict::Same;
+        let mut worst = TopicComparison::Same;
         while let Some(verdict) = verdicts.next().await {
             worst = worst.max(verdict);
-            if matches!(worst, Verdict::Differs(_)) {
+            if matches!(worst, TopicComparison::Differs(_)) {
                 break;
             }
         }
         worst
     }
 
-    async fn compare_partition(&self, index: i32) -> Verdict {
+    async fn compare_partition(&self, index: i32) -> TopicComparison {
         let settings = self.settings;
         let key = MirrorPartition::new(&settings.mirror, self.name, index);
         let state = self.state(index).cloned().unwrap_or_default();
@@ -82,20 +82,20 @@ impl Subject<'_> {
             |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
         match alignment {
             Alignment::Equal(equal) => match equal.source_ends_at {
-                Some(end) => Verdict::BehindStop(in_partition(&behind_stop(end))),
-                None => Verdict::Same,
+                Some(end) => TopicComparison::BehindStop(in_partition(&behind_stop(end))),
+                None => TopicComparison::Same,
             },
-            Alignment::Unavailable(message) => Verdict::Unknown(in_partition(&message)),
-            Alignment::InUse { reason, .. } => Verdict::Differs(in_partition(&reason)),
-            Alignment::Misplaced(offsets) => Verdict::Differs(in_partition(&format!(
+            Alignment::Unavailable(message) => TopicComparison::Unknown(in_partition(&message)),
+            Alignment::InUse { reason, .. } => TopicComparison::Differs(in_partition(&reason)),
+            Alignment::Misplaced(offsets) => TopicComparison::Differs(in_partition(&format!(
                 "records were appended at the wrong position at {offsets}"
             ))),
             Alignment::Differs(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);
                 let message = in_partition(&recorded.reason.message());
                 match recorded.diverged_at {
-                    Some(_) => Verdict::Differs(message),
-                    None => Verdict::Fails(message),
+                    Some(_) => TopicComparison::Differs(message),
+                    None => TopicComparison::Fails(message),
                 }
             }
         }

@@ -15,7 +15,7 @@ mod subject;
 mod unknown;
 
 pub use self::amount::Amount;
-pub use self::comparison::{Verdict, rescue_starts_of};
+pub use self::comparison::{TopicComparison, rescue_starts_of};
 pub use self::creation::may_create;
 pub use self::groups::{ClusterCommits, GroupMoves, GroupPositions};
 pub use self::needs::Extent;

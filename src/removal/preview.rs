@@ -8,7 +8,7 @@ use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::{Ends, Surplus};
 
 use super::amount::Amount;
-use super::comparison::{Verdict, rescue_starts_of};
+use super::comparison::{TopicComparison, rescue_starts_of};
 use super::needs::Extent;
 use super::obstacle::Obstacle;
 use super::subject::Subject;
@@ -51,15 +51,15 @@ enum Decision {
 
 impl Decision {
     /// Records go only for a proven difference, and only if the policy says so.
-    fn of(verdict: Verdict, policy: OnDivergence) -> Result<Self, Unknown> {
+    fn of(verdict: TopicComparison, policy: OnDivergence) -> Result<Self, Unknown> {
         let preview = match verdict {
-            Verdict::Same => {
+            TopicComparison::Same => {
                 Preview::Continues("the active cluster has all records of this topic".to_owned())
             }
-            Verdict::BehindStop(message) => Preview::Continues(message),
-            Verdict::Fails(message) => Preview::Fails(message),
-            Verdict::Unknown(message) => return Err(Unknown::Comparison(message)),
-            Verdict::Differs(reason) => match policy {
+            TopicComparison::BehindStop(message) => Preview::Continues(message),
+            TopicComparison::Fails(message) => Preview::Fails(message),
+            TopicComparison::Unknown(message) => return Err(Unknown::Comparison(message)),
+            TopicComparison::Differs(reason) => match policy {
                 OnDivergence::Fail => Preview::Differs(format!("{reason}; {}", policy.remedy())),
                 OnDivergence::Recreate => return Ok(Self::Recreate { reason }),
                 OnDivergence::Truncate => return Ok(Self::Truncate { reason }),
@@ -220,12 +220,12 @@ mod tests {
             OnDivergence::Truncate,
         ];
         let cases = [
-            (Verdict::Same, ["continues"; 3]),
-            (Verdict::BehindStop(why()), ["continues"; 3]),
-            (Verdict::Fails(why()), ["fails"; 3]),
-            (Verdict::Unknown(why()), ["unknown"; 3]),
+            (TopicComparison::Same, ["continues"; 3]),
+            (TopicComparison::BehindStop(why()), ["continues"; 3]),
+            (TopicComparison::Fails(why()), ["fails"; 3]),
+            (TopicComparison::Unknown(why()), ["unknown"; 3]),
             (
-                Verdict::Differs(why()),
+                TopicComparison::Differs(why()),
                 ["differs", "recreates", "truncates"],
             ),
         ];

@@ -159,7 +159,7 @@ impl MirrorService {
         let together = |topic: &str, other: &str| filter.selects_together(topic, other);
         let mut new = topics.to_vec();
         new.retain(|topic| {
-            model.holds_back(mirror, topic, together) && !self.is_given_up(mirror, topic)
+            model.defers(mirror, topic, together) && !self.is_given_up(mirror, topic)
         });
 
         // A typing error must not leave a record.

@@ -24,13 +24,13 @@ pub(crate) struct Entry<'z> {
 
 /// The source and a copy at an offset at which some log has a record.
 #[derive(Clone, Copy, Debug)]
-pub struct Pair<'z> {
+pub struct RecordsAtOffset<'z> {
     pub(crate) offset: i64,
     pub(crate) source: Entry<'z>,
     pub(crate) destination: Entry<'z>,
 }
 
-impl<'z> Pair<'z> {
+impl<'z> RecordsAtOffset<'z> {
     pub fn records(self) -> (Option<&'z Record>, Option<&'z Record>) {
         (self.source.record, self.destination.record)
     }
@@ -73,7 +73,7 @@ pub(crate) enum ZipEvent {
     /// This log has gone on to its next batch.
     Batch(usize),
     /// All logs have gone on to the next record.
-    Pair,
+    Records,
     /// A log needs its next batch first.
     Starved,
     End,
@@ -156,7 +156,7 @@ impl Zip {
                 return ZipEvent::Starved;
             }
         }
-        ZipEvent::Pair
+        ZipEvent::Records
     }
 
     /// The batch that a log has reached. It can begin behind the offset.
@@ -164,8 +164,8 @@ impl Zip {
         self.logs.get(log)?.batch.as_ref()
     }
 
-    /// The source and this copy at the offset of the last [`ZipEvent::Pair`].
-    pub(crate) fn pair(&self, copy: usize) -> Pair<'_> {
+    /// The source and this copy at the offset of the last [`ZipEvent::Records`].
+    pub(crate) fn pair(&self, copy: usize) -> RecordsAtOffset<'_> {
         let offset = self.offset;
         let entry = |log: usize| {
             let batch = self.batch(log);
@@ -180,7 +180,7 @@ impl Zip {
                 record: last().filter(|record| record.offset == offset),
             }
         };
-        Pair {
+        RecordsAtOffset {
             offset,
             source: entry(SOURCE),
             destination: entry(copy),
@@ -212,9 +212,9 @@ impl ZipReader {
         }
     }
 
-    pub async fn next_pair(&mut self) -> Result<Option<Pair<'_>>, Unread> {
+    pub async fn next_pair(&mut self) -> Result<Option<RecordsAtOffset<'_>>, Unread> {
         while let Some(step) = self.next().await? {
-            if step == ZipEvent::Pair {
+            if step == ZipEvent::Records {
                 return Ok(Some(self.zip.pair(DESTINATION)));
             }
         }

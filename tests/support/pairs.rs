@@ -93,9 +93,9 @@ impl<const N: usize> Drop for Set<N> {
     }
 }
 
-/// A test's turn with a source and a destination.
+/// A source and a destination that are lent to one test.
 #[derive(Debug)]
-pub struct Turn {
+pub struct LentPair {
     /// Where records come from.
     pub source: &'static KafkaCluster,
     /// Where they go.
@@ -110,14 +110,14 @@ enum AnySet {
 }
 
 /// A source and a destination of these options, for one test at a time.
-pub async fn take_turn(
+pub async fn borrow_pair(
     kind: &'static Kind<2>,
     source: ClusterOptions,
     destination: ClusterOptions,
-) -> Turn {
+) -> LentPair {
     let set = kind.take([source, destination]).await;
     let [source, destination] = set.clusters;
-    Turn {
+    LentPair {
         source,
         destination,
         _set: AnySet::Two(set),
@@ -126,17 +126,17 @@ pub async fn take_turn(
 
 /// A source and a destination of one broker each, which may be restarted, and which truemirror may
 /// join as a broker.
-pub async fn plain_pair() -> Turn {
+pub async fn plain_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let side = ClusterOptions::new;
-    take_turn(&KIND, side("own-source"), side("own-destination")).await
+    borrow_pair(&KIND, side("own-source"), side("own-destination")).await
 }
 
 /// A source and a destination of one broker each, behind proxies.
-pub async fn proxied_pair() -> Turn {
+pub async fn proxied_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(3);
     let side = |name| ClusterOptions::new(name).proxied();
-    take_turn(&KIND, side("proxied-source"), side("proxied-destination")).await
+    borrow_pair(&KIND, side("proxied-source"), side("proxied-destination")).await
 }
 
 /// Three brokers that may all be killed, behind a proxy.
@@ -148,10 +148,10 @@ async fn three_brokers() -> Set<1> {
 }
 
 /// Three brokers to copy to. The source is shared with others: nobody stops it.
-pub async fn three_destinations() -> Turn {
+pub async fn three_destinations() -> LentPair {
     let (source, _) = shared_pair().await;
     let set = three_brokers().await;
-    Turn {
+    LentPair {
         source,
         destination: set.clusters[0],
         _set: AnySet::One(set),
@@ -159,10 +159,10 @@ pub async fn three_destinations() -> Turn {
 }
 
 /// Three brokers to copy from. The destination is shared with others: nobody stops it.
-pub async fn three_sources() -> Turn {
+pub async fn three_sources() -> LentPair {
     let (_, destination) = shared_pair().await;
     let set = three_brokers().await;
-    Turn {
+    LentPair {
         source: set.clusters[0],
         destination,
         _set: AnySet::One(set),

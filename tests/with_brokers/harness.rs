@@ -291,8 +291,8 @@ mod long {
 
     #[tokio::test]
     async fn leaders_move_when_brokers_die() {
-        let turn = three_destinations().await;
-        let cluster = turn.destination;
+        let lent = three_destinations().await;
+        let cluster = lent.destination;
         let topic = unique("leaders");
         cluster.create_topic(&topic, 1, 3, &[]).await;
         cluster.move_leader(&topic, 0, 2).await;

@@ -80,13 +80,13 @@ impl Change {
 
 /// The server's response.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct ChangeResponse {
     code: ErrorCode,
     message: Option<Arc<str>>,
     pub(super) topics: Vec<MirrorTopicResult>,
 }
 
-impl Outcome {
+impl ChangeResponse {
     /// True if the response has neither an error nor a topic.
     pub(super) fn is_empty(&self) -> bool {
         self.code.is_none() && self.topics.is_empty()
@@ -158,12 +158,15 @@ impl<'a> TopicCommand<'a> {
     }
 
     /// Sends the command, as a dry run if the command line says so.
-    pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<Outcome, OperateError> {
+    pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<ChangeResponse, OperateError> {
         self.send_request(names, self.dry_run).await
     }
 
     /// Asks what the command would do, whatever the command line says.
-    pub(super) async fn send_dry_run(&self, names: &[Arc<str>]) -> Result<Outcome, OperateError> {
+    pub(super) async fn send_dry_run(
+        &self,
+        names: &[Arc<str>],
+    ) -> Result<ChangeResponse, OperateError> {
         let dry_run = true;
         self.send_request(names, dry_run).await
     }
@@ -173,7 +176,7 @@ impl<'a> TopicCommand<'a> {
         &self,
         names: &[Arc<str>],
         dry_run: bool,
-    ) -> Result<Outcome, OperateError> {
+    ) -> Result<ChangeResponse, OperateError> {
         let server = Server::connect(self.server).await?;
         let mirror_name = Arc::from(self.mirror);
         let state_validation_offset = -1;
@@ -185,7 +188,7 @@ impl<'a> TopicCommand<'a> {
         macro_rules! call {
             ($request:expr) => {{
                 let response = server.call(&$request).await?;
-                Outcome {
+                ChangeResponse {
                     code: response.error_code,
                     message: response.error_message,
                     topics: response.topics,
@@ -264,7 +267,7 @@ impl<'a> TopicCommand<'a> {
     }
 
     /// Prints one line for each topic and a summary; true if no topic was refused.
-    pub(super) fn print_outcome(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+    pub(super) fn print_outcome(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         let accepted = outcome.accepted_count(self.mirror)?;
         let refused = outcome.topics.len().saturating_sub(accepted);
         let acknowledged = outcome

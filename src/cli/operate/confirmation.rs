@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_wire::mirror_rpc::MirrorRemovals;
 
 use super::arguments::RemovalFlags;
-use super::change::{Change, Outcome, TopicCommand};
+use super::change::{Change, ChangeResponse, TopicCommand};
 use super::console::{confirm, print};
 use super::json;
 use super::removals::{Previewer, Wording, removal_text};
@@ -24,7 +24,7 @@ impl TopicCommand<'_> {
             let removals = self.confirm_removals(&resolved.topics, flags).await?;
             (self.send(&resolved.topics).await?, removals)
         } else if flags.json && !resolved.left_out.is_empty() {
-            (Outcome::default(), MirrorRemovals::default())
+            (ChangeResponse::default(), MirrorRemovals::default())
         } else {
             return self.print_nothing_to_do(&resolved);
         };

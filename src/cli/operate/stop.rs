@@ -13,7 +13,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::AbandonSourceRequest;
 
 use super::arguments::StopFlags;
-use super::change::{Change, Outcome, TopicCommand};
+use super::change::{Change, ChangeResponse, TopicCommand};
 use super::clusters::RESTART;
 use super::consent::Consent;
 use super::console::{Output, eprint, print};
@@ -232,7 +232,7 @@ impl TopicCommand<'_> {
 
     /// The server gets the patterns too: only it finds the newest topics of the source. Fails if no
     /// topic matches.
-    async fn send_stop(&self, resolved: &Resolved) -> Result<Outcome, OperateError> {
+    async fn send_stop(&self, resolved: &Resolved) -> Result<ChangeResponse, OperateError> {
         let mut outcome = self.send(&resolved.topics).await?;
         outcome
             .topics
@@ -244,7 +244,7 @@ impl TopicCommand<'_> {
     }
 
     /// True if no topic was refused. Only a mirror without a pair is said to stop.
-    fn print_stop(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+    fn print_stop(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if outcome.is_empty() {
             return Ok(true);
         }
@@ -275,7 +275,7 @@ impl TopicCommand<'_> {
     }
 
     /// False, with a message, if `--raise-epochs` has no effect on a topic.
-    fn confirms_epochs(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+    fn confirms_epochs(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if self.raise_epochs
             && let Some(message) = epochs::unconfirmed(&outcome.topics)
         {

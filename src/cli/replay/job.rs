@@ -7,7 +7,7 @@ use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::error_chain::chain;
 use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, Unwritable};
-use truemirror_rescue::replay::{Outcome, Place, Progress, Replay, ReplayError, Route};
+use truemirror_rescue::replay::{Place, Progress, Replay, ReplayError, ReplaySummary, Route};
 
 use super::report::{Ending, raced_line};
 use crate::progress::{ProgressText, with_progress};
@@ -50,7 +50,7 @@ enum JobError {
 }
 
 impl Job<'_> {
-    pub(super) async fn run(&self, mode: Mode, outcome: &mut Outcome) -> Ending {
+    pub(super) async fn run(&self, mode: Mode, outcome: &mut ReplaySummary) -> Ending {
         let replay = match &self.replay {
             Ok(replay) => replay,
             Err(ending) => return ending.clone(),
@@ -63,14 +63,18 @@ impl Job<'_> {
         ending.unwrap_or_else(|error| Ending::Failed(chain(&error).to_string()))
     }
 
-    async fn preview(&self, replay: &Replay, outcome: &mut Outcome) -> Result<Ending, JobError> {
+    async fn preview(
+        &self,
+        replay: &Replay,
+        outcome: &mut ReplaySummary,
+    ) -> Result<Ending, JobError> {
         let progress = Progress::default();
         self.show(&progress, replay.preview(outcome, &progress))
             .await?;
         Ok(Ending::WouldReplay)
     }
 
-    async fn send(&self, replay: &Replay, outcome: &mut Outcome) -> Result<Ending, JobError> {
+    async fn send(&self, replay: &Replay, outcome: &mut ReplaySummary) -> Result<Ending, JobError> {
         let progress = Progress::default();
         let preparing = replay.prepare(outcome, &progress);
         let mut prepared = self.show(&progress, preparing).await?;

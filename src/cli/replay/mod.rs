@@ -15,7 +15,9 @@ use truemirror_domain::names::abridged;
 use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, late_offsets};
-use truemirror_rescue::replay::{Journal, OnDoubt, Outcome, Reach, Replay, ReplayError, Sibling};
+use truemirror_rescue::replay::{
+    Journal, OnDoubt, Reach, Replay, ReplayError, ReplaySummary, Sibling,
+};
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::Selection;
 use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
@@ -320,7 +322,7 @@ async fn run_jobs(jobs: &[Job<'_>], mode: Mode) -> Vec<Row> {
     let mut rows = Vec::new();
     for job in jobs {
         let topic = &job.rescue.topic;
-        let mut outcome = Outcome::default();
+        let mut outcome = ReplaySummary::default();
         let ending = if job.replay.is_ok() && failed_topics.contains(topic) {
             Ending::Failed(
                 "an older rescue topic of the same topic must be replayed first".to_owned(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::topics::applications::application_of;
-use truemirror_rescue::replay::{Outcome, Place, RacedKey};
+use truemirror_rescue::replay::{Place, RacedKey, ReplaySummary};
 use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
@@ -39,7 +39,7 @@ pub(super) struct Row {
     /// The name of the cluster that gets the records.
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: ReplaySummary,
     /// Their replays need this rescue topic to find the records that were rescued twice.
     pub(super) unfinished_siblings: Vec<Place>,
 }
@@ -278,7 +278,7 @@ struct JsonRow<'r> {
     result: &'static str,
     reason: Option<String>,
     #[serde(flatten)]
-    outcome: &'r Outcome,
+    outcome: &'r ReplaySummary,
     delete_command: Option<String>,
 }
 

@@ -129,7 +129,7 @@ impl Names {
                 "both {source} and {destination} became active, so both remain writable; {}",
                 self.choice(start).join("; ")
             ),
-            WaitCause::Undecided => format!(
+            WaitCause::NoActiveCluster => format!(
                 "both clusters have the topic, and neither has been made active; {}",
                 self.starts(start).join("; ")
             ),

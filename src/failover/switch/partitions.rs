@@ -173,7 +173,7 @@ impl Switcher {
 
         for (name, planned) in pairing.plan().topics {
             let (code, reason) = match planned.act {
-                Act::Wait(reason @ WaitCause::Undecided) => (Code::Undecided, reason),
+                Act::Wait(reason @ WaitCause::NoActiveCluster) => (Code::Undecided, reason),
                 Act::Wait(reason @ WaitCause::Conflict) => (Code::Conflict, reason),
                 _ => continue,
             };

@@ -21,7 +21,7 @@ const STALL_TIME: Duration = Duration::from_secs(2);
 /// The most further brokers that get one request.
 const FURTHER_BROKERS: u32 = 2;
 
-type Outcome<R> = Result<<R as Request>::Response, RequestError>;
+type BrokerResponse<R> = Result<<R as Request>::Response, RequestError>;
 
 impl Cluster {
     /// Sends a request that any broker can answer, and that changes nothing. `first` gets it first.
@@ -30,7 +30,7 @@ impl Cluster {
         first: &Connection,
         request: &R,
         limit: Duration,
-    ) -> Outcome<R> {
+    ) -> BrokerResponse<R> {
         let (_, outcome) = self.inner.ask_any(first.clone(), request, limit).await;
         outcome
     }
@@ -49,7 +49,7 @@ impl ClusterState {
         first: Connection,
         request: &R,
         limit: Duration,
-    ) -> (Connection, Outcome<R>) {
+    ) -> (Connection, BrokerResponse<R>) {
         let others = async {
             sleep(NEXT_BROKER_DELAY).await;
             let mut brokers: Vec<_> = self.leaders.borrow().brokers.clone().into_iter().collect();

@@ -30,7 +30,7 @@ use truemirror_wire::frame::{RequestFrame, SegmentedFrame, decode_response};
 use truemirror_wire::schema::{Message, Request};
 
 pub use crate::network::driver::Throttling;
-use crate::network::driver::{Held, Link, Waiter, run};
+use crate::network::driver::{DeferredRequest, Link, Waiter, run};
 pub use crate::network::errors::{LostReason, RequestError, UnsupportedVersion};
 use crate::network::view::{ResponseChange, View};
 
@@ -295,7 +295,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request of a login and waits for its response. [`Self::hold`] does not hold it back.
+    /// Sends a request of a login and waits for its response. [`Self::defer_requests`] does not apply.
     pub(crate) async fn call_for_login<R: Request>(
         &self,
         request: &R,
@@ -316,12 +316,12 @@ impl Connection {
     /// Holds back all requests except those of a login, until the returned guard is dropped. Then
     /// they are sent.
     #[doc(hidden)]
-    pub fn hold(&self) -> HoldGuard {
+    pub fn defer_requests(&self) -> DeferGuard {
         let mut state = self.handle.link.state();
         if state.lost.is_none() {
-            state.held.get_or_insert_default();
+            state.deferred.get_or_insert_default();
         }
-        HoldGuard(self.clone())
+        DeferGuard(self.clone())
     }
 
     pub(crate) fn with_view(self, view: &Arc<View>) -> Self {
@@ -482,14 +482,14 @@ impl WeakConnection {
 }
 
 /// Holds back the requests of a connection until it is dropped.
-pub struct HoldGuard(Connection);
+pub struct DeferGuard(Connection);
 
-impl Drop for HoldGuard {
+impl Drop for DeferGuard {
     fn drop(&mut self) {
         let handle = &self.0.handle;
         let mut state = handle.link.state();
-        for Held { frame, waiter } in state.held.take().into_iter().flatten() {
-            // The queue has room: held requests count towards the limit of requests in flight.
+        for DeferredRequest { frame, waiter } in state.deferred.take().into_iter().flatten() {
+            // The queue has room: deferred requests count towards the limit of requests in flight.
             if handle.frames.try_send(frame).is_ok() {
                 state.waiters.push_back(waiter);
             }
@@ -548,8 +548,8 @@ impl Handle {
         if let Some(reason) = state.lost.clone() {
             return Err(RequestError::NotSent { api, reason });
         }
-        let held = state.held.as_ref().map_or(0, VecDeque::len);
-        let in_flight = state.waiters.len().saturating_add(held);
+        let deferred = state.deferred.as_ref().map_or(0, VecDeque::len);
+        let in_flight = state.waiters.len().saturating_add(deferred);
         let full = RequestError::QueueFull { api, in_flight };
         // A login finds room even if other requests have filled the queue.
         if in_flight >= self.options.max_in_flight && purpose == Purpose::Usual {
@@ -578,9 +578,9 @@ impl Handle {
         };
 
         if purpose == Purpose::Usual
-            && let Some(held) = &mut state.held
+            && let Some(deferred) = &mut state.deferred
         {
-            held.push_back(Held { frame, waiter });
+            deferred.push_back(DeferredRequest { frame, waiter });
             return Ok(receiver);
         }
 

@@ -64,7 +64,7 @@ pub(super) struct Waiter {
 }
 
 /// A request that waits until the login is renewed.
-pub(super) struct Held {
+pub(super) struct DeferredRequest {
     pub(super) frame: SegmentedFrame,
     pub(super) waiter: Waiter,
 }
@@ -75,7 +75,7 @@ pub(super) struct LinkState {
     pub(super) lost: Option<Arc<LostReason>>,
     pub(super) waiters: VecDeque<Waiter>,
     /// The requests that wait while a login is renewed: nothing else may be sent then (KIP-368).
-    pub(super) held: Option<VecDeque<Held>>,
+    pub(super) deferred: Option<VecDeque<DeferredRequest>>,
     pub(super) next_correlation_id: i32,
     pub(super) throttled_until: Option<Instant>,
     pub(super) throttling: Throttling,
@@ -104,18 +104,18 @@ impl Link {
     pub(super) fn poison(&self, reason: LostReason) {
         let timed_out = matches!(reason, LostReason::TimedOut { .. });
         let reason = Arc::new(reason);
-        let (waiters, held) = {
+        let (waiters, deferred) = {
             let mut state = self.state();
             if state.lost.is_some() {
                 return;
             }
             state.lost = Some(Arc::clone(&reason));
-            (std::mem::take(&mut state.waiters), state.held.take())
+            (std::mem::take(&mut state.waiters), state.deferred.take())
         };
         self.ended.cancel();
 
-        // The held requests were never written, so their callers may send them again.
-        for Held { waiter, .. } in held.into_iter().flatten() {
+        // The deferred requests were never written, so their callers may send them again.
+        for DeferredRequest { waiter, .. } in deferred.into_iter().flatten() {
             let error = RequestError::NotSent {
                 api: waiter.api,
                 reason: Arc::clone(&reason),

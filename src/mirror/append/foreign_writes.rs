@@ -17,7 +17,7 @@ const REMEDY: &str = "stop the program that writes to this topic on the destinat
 /// sent.
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
     let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
-        && cx.ownership.holds(partition.name());
+        && cx.ownership.owns(partition.name());
     let Some(offset) = partition.machine().cursor() else {
         return;
     };

@@ -21,14 +21,16 @@ use crate::{gaps, takeovers};
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The
     // next tick tries again.
-    let may_fill = cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap();
+    let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap();
     if !may_fill {
         return false;
     }
     let Some(hole) = partition.queue().next_hole() else {
         return false;
     };
-    if takeovers::holds_back(partition, cx, effects) || gaps::holds_back(partition, cx, effects) {
+    if takeovers::delays_appends(partition, cx, effects)
+        || gaps::delays_appends(partition, cx, effects)
+    {
         return false;
     }
 
@@ -80,7 +82,9 @@ pub(super) fn queue_prefix(
     let Some(broker) = partition.destination().broker() else {
         return;
     };
-    if takeovers::holds_back(partition, cx, effects) || gaps::holds_back(partition, cx, effects) {
+    if takeovers::delays_appends(partition, cx, effects)
+        || gaps::delays_appends(partition, cx, effects)
+    {
         return;
     }
 
@@ -91,7 +95,7 @@ pub(super) fn queue_prefix(
     while queue.len() < depth && queue.reading().offset < prefix.end_offset {
         let offset = queue.reading().offset;
         match empties.batch(offset, prefix.end_offset, batch_bytes, FILLER_TIME) {
-            Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
+            Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.reserve_for(broker, 0)))),
             Err(error) => {
                 let reason = format!("empty records cannot be encoded: {error}");
                 return partition.fail("prefix", reason.into(), Cause::Permanent, cx, effects);

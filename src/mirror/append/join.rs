@@ -17,7 +17,7 @@ use super::lane::ProduceLane;
 use crate::admission::{Admission, admit};
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::{LaneKey, PartitionKey};
-use crate::memory::{Held, Memory};
+use crate::memory::{Memory, Reservation};
 use crate::partition::{Entry, Partition, Partitions, Queued};
 use crate::response::{Joined, Response};
 
@@ -82,8 +82,8 @@ fn front(partition: &Partition) -> Option<&Queued> {
 }
 
 /// Puts a joined batch in the place of its `count` batches.
-fn replace(partition: &mut Partition, batch: RawBatch, count: usize, held: Held) {
-    let mut joined = Queued::new(batch, Arc::new(held));
+fn replace(partition: &mut Partition, batch: RawBatch, count: usize, reservation: Reservation) {
+    let mut joined = Queued::new(batch, Arc::new(reservation));
     joined.span.batches = u32::try_from(count).unwrap_or(u32::MAX);
     partition.queue_mut().join(count, joined);
 }
@@ -97,8 +97,8 @@ fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, reques
         .min(memory.free_bytes(broker));
 
     if let Some((batch, count)) = join(joinable(partition), limit_bytes) {
-        let held = memory.hold(broker, batch.bytes.len());
-        replace(partition, batch, count, held);
+        let reservation = memory.reserve_for(broker, batch.bytes.len());
+        replace(partition, batch, count, reservation);
     }
 }
 
@@ -115,8 +115,8 @@ enum Stage {
         broker: BrokerId,
         batches: Arc<[RawBatch]>,
         /// The memory of the first batch.
-        origin: Arc<Held>,
-        _work: Held,
+        origin: Arc<Reservation>,
+        _work: Reservation,
     },
     /// The next batch is sent as it is.
     Done,
@@ -158,7 +158,7 @@ impl Joiner {
         let key = partition.key();
         let first = front(partition)?;
         let rank = if is_backlog {
-            first.held.serial()
+            first.reservation.serial()
         } else {
             AT_ONCE
         };
@@ -187,7 +187,7 @@ impl Joiner {
         let facts = Facts {
             has_backlog: partition.unfetched() > 0
                 || partition.queue().is_backlog()
-                || first.held.is_backlog(),
+                || first.reservation.is_backlog(),
             is_destination_busy: lane.in_flight() > 0,
             brokers: self.brokers,
             workers: workers::count(),
@@ -328,8 +328,8 @@ impl Joiner {
         Some(Stage::Running {
             broker,
             batches,
-            origin: Arc::clone(&first.held),
-            _work: memory.hold(broker, limit_bytes.saturating_mul(WORK_FACTOR)),
+            origin: Arc::clone(&first.reservation),
+            _work: memory.reserve_for(broker, limit_bytes.saturating_mul(WORK_FACTOR)),
         })
     }
 
@@ -375,8 +375,10 @@ impl Joiner {
                 .map(address)
                 .eq(batches.iter().take(count).map(address));
             if is_current {
-                let held = memory.hold(broker, batch.bytes.len()).in_place_of(&origin);
-                replace(partition, batch, count, held);
+                let reservation = memory
+                    .reserve_for(broker, batch.bytes.len())
+                    .in_place_of(&origin);
+                replace(partition, batch, count, reservation);
             }
         }
 
@@ -474,7 +476,7 @@ mod tests {
         };
         queue_two(&mut harness);
         let free = harness.mirror.memory.free_bytes(BrokerId(1));
-        let others = harness.mirror.memory.hold(BrokerId(1), free);
+        let others = harness.mirror.memory.reserve_for(BrokerId(1), free);
         assert_eq!(join(&mut harness, key), 1);
         drop(others);
         let fetch_again = |harness: &mut Harness| {
@@ -497,7 +499,7 @@ mod tests {
         queue(&mut harness, key, Codec::None, 10);
 
         let free = harness.mirror.memory.free_bytes(BrokerId(1));
-        let others = harness.mirror.memory.hold(BrokerId(1), free);
+        let others = harness.mirror.memory.reserve_for(BrokerId(1), free);
         assert_eq!(join(&mut harness, key), 1);
         drop(others);
         assert_eq!(join(&mut harness, key), 3);

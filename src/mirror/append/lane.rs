@@ -95,9 +95,10 @@ impl ProduceLane {
             // Thousands of small backlogs strain a broker as a large backlog does. A failover does
             // not back off.
             Some(Entry::Batch(first))
-                if (is_behind || first.held.is_backlog()) && partition.is_copied() =>
+                if (is_behind || first.reservation.is_backlog()) && partition.is_copied() =>
             {
-                self.behind.insert((first.held.serial(), partition.key()));
+                self.behind
+                    .insert((first.reservation.serial(), partition.key()));
             }
             _ => self.listed.push_back(partition.key()),
         }

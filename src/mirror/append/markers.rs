@@ -224,7 +224,7 @@ fn without_response(error: &RequestError) -> FillResponse {
 pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteTxnMarkersRequest {
     let permitted = sent
         .into_iter()
-        .filter(|fillers| fillers.permit.holds(&fillers.partition));
+        .filter(|fillers| fillers.permit.covers(&fillers.partition));
     let markers = permitted.flat_map(|fillers| {
         let marker = WritableTxnMarker {
             producer_id: fillers.producer_id,

@@ -83,8 +83,8 @@ pub(crate) fn prepare_front(
         return without_fillers;
     };
 
-    let held = Arc::new(memory.hold(broker, filled.batch.bytes.len()));
-    let mut queued = Queued::new(filled.batch, held);
+    let reservation = Arc::new(memory.reserve_for(broker, filled.batch.bytes.len()));
+    let mut queued = Queued::new(filled.batch, reservation);
     // The append machine blames a record if a single batch is refused, and fails the partition. So
     // a batch with fillers always counts as several.
     queued.span.batches = filled.batches.max(2);
@@ -117,7 +117,7 @@ fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool)
 /// True if this process may append fillers. A gap is recorded first, because the next owner could
 /// not tell a filled gap from a hole.
 fn may_fill(partition: &Partition, cx: &Context) -> bool {
-    cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap()
+    cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap()
 }
 
 /// Lets only the append at `offset` through, which closes the segment. With `segment.ms=1` every

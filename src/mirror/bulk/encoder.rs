@@ -12,7 +12,7 @@ use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 use crate::admission::{Admission, admit};
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
-use crate::memory::{Held, Memory};
+use crate::memory::{Memory, Reservation};
 use crate::partition::{Entry, Partition, Partitions};
 use crate::response::Response;
 
@@ -43,7 +43,7 @@ struct FillerBatch {
     options: FillOptions,
     parts: Arc<[Part]>,
     encoding: Encoding,
-    _work: Held,
+    _work: Reservation,
 }
 
 impl FillerBatch {
@@ -118,7 +118,7 @@ impl Encoder {
             options,
             parts,
             encoding: Encoding::Running,
-            _work: memory.hold(broker, WORK_BYTES.min(spare_bytes)),
+            _work: memory.reserve_for(broker, WORK_BYTES.min(spare_bytes)),
         };
         self.jobs.insert(key, job);
         Encoding::Running

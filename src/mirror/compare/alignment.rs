@@ -78,7 +78,7 @@ impl Aligner {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        if self.tails.holds_back(partition, end, cx, effects) {
+        if self.tails.delays_appends(partition, end, cx, effects) {
             return;
         }
 

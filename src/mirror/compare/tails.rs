@@ -31,7 +31,7 @@ pub(super) struct Tails {
 
 impl Tails {
     /// True if the comparison of a log with this `end` must wait for [`tail_read`].
-    pub(super) fn holds_back(
+    pub(super) fn delays_appends(
         &mut self,
         partition: &mut Partition,
         end: i64,

@@ -17,7 +17,7 @@ use super::request::delay;
 use super::transactions;
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::partition::{Partition, Queued};
 
 /// Why the batches of a response cannot be copied to their offsets.
@@ -44,7 +44,7 @@ pub(super) fn enqueue(
     partition: &mut Partition,
     batches: Vec<RawBatch>,
     aborted: Vec<(ProducerId, i64)>,
-    held: &Arc<Held>,
+    reservation: &Arc<Reservation>,
     broker: BrokerId,
     recoder: &mut Recoder,
 ) -> Result<(), QueueError> {
@@ -78,7 +78,7 @@ pub(super) fn enqueue(
         match part {
             Some(Part::Batch(batch)) if !needs_worker => partition
                 .queue_mut()
-                .push(Queued::new(batch, Arc::clone(held))),
+                .push(Queued::new(batch, Arc::clone(reservation))),
             Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
                 partition.push_hole(end_offset, epoch)
             }
@@ -92,7 +92,7 @@ pub(super) fn enqueue(
         }
     }
 
-    recoder.add(partition, parts, held, broker);
+    recoder.add(partition, parts, reservation, broker);
     failure.map_or(Ok(()), |failure| Err(QueueError::Plan(failure)))
 }
 

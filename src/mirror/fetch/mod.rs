@@ -446,7 +446,11 @@ impl Fetchers {
         };
 
         let bytes = frame_bytes.saturating_add(entry_bytes(&outcome));
-        let held = Arc::new(memory.hold(key.destination, bytes).for_backlog(!is_poll));
+        let reservation = Arc::new(
+            memory
+                .reserve_for(key.destination, bytes)
+                .for_backlog(!is_poll),
+        );
         let mut by_key = requested.clone();
         by_key.sort_unstable_by_key(|entry| entry.key);
         let mut has_advanced = false;
@@ -464,7 +468,7 @@ impl Fetchers {
                     partition,
                     origin,
                     fetched,
-                    &held,
+                    &reservation,
                     &mut self.recoder,
                     cx,
                     effects,

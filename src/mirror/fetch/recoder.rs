@@ -17,7 +17,7 @@ use crate::admission::{Admission, admit};
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
-use crate::memory::{Held, Memory};
+use crate::memory::{Memory, Reservation};
 use crate::partition::{Entry, Hole, Partition, Partitions, Queued};
 use crate::response::{Recoded, Response};
 
@@ -90,7 +90,7 @@ struct Recoding {
     first_offset: i64,
     parts: Vec<Part>,
     /// The memory of the response.
-    held: Arc<Held>,
+    reservation: Arc<Reservation>,
     pool: Pool,
     /// The limit for the decompressed records of one batch. `None` after a batch has exceeded it.
     room_bytes: Option<usize>,
@@ -104,7 +104,7 @@ struct Running {
     job: Recoding,
     /// Its batches may decompress to `limits.memory`.
     is_unbounded: bool,
-    _work: Option<Held>,
+    _work: Option<Reservation>,
 }
 
 /// The jobs of a mirror. The memory of their responses bounds their number.
@@ -123,7 +123,7 @@ impl Recoder {
         &mut self,
         partition: &mut Partition,
         parts: Vec<Part>,
-        held: &Arc<Held>,
+        reservation: &Arc<Reservation>,
         broker: BrokerId,
     ) {
         let response_bytes: usize = parts.iter().map(Part::size_bytes).sum();
@@ -148,7 +148,7 @@ impl Recoder {
                 broker,
                 first_offset: partition.queue().reading().offset,
                 parts,
-                held: Arc::clone(held),
+                reservation: Arc::clone(reservation),
                 pool: Pool::Current,
                 room_bytes: Some(room_bytes),
                 work_bytes,
@@ -228,7 +228,7 @@ impl Recoder {
                 send(&job, limits, effects);
 
                 let running = Running {
-                    _work: has_room.then(|| memory.hold(job.broker, job.work_bytes)),
+                    _work: has_room.then(|| memory.reserve_for(job.broker, job.work_bytes)),
                     job,
                     is_unbounded,
                 };
@@ -326,9 +326,10 @@ fn entries(
     for part in job.parts {
         let (end_offset, epoch) = part.end();
         match part {
-            Part::Batch(batch) => {
-                entries.push(Entry::Batch(Queued::new(batch, Arc::clone(&job.held))))
-            }
+            Part::Batch(batch) => entries.push(Entry::Batch(Queued::new(
+                batch,
+                Arc::clone(&job.reservation),
+            ))),
             Part::Hole(..) => entries.push(hole(&entries, end_offset, epoch)),
             Part::Recode(..) => {
                 let pieces = match results.next() {
@@ -340,8 +341,11 @@ fn entries(
                     let entry = match piece {
                         Piece::Hole { end_offset } => hole(&entries, end_offset, epoch),
                         Piece::Batch(batch) => {
-                            let held = memory.hold(job.broker, batch.bytes.len());
-                            Entry::Batch(Queued::new(batch, Arc::new(held.in_place_of(&job.held))))
+                            let reservation = memory.reserve_for(job.broker, batch.bytes.len());
+                            Entry::Batch(Queued::new(
+                                batch,
+                                Arc::new(reservation.in_place_of(&job.reservation)),
+                            ))
                         }
                     };
                     entries.push(entry);

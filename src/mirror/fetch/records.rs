@@ -22,7 +22,7 @@ use super::{batches, transactions};
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::FetcherKey;
-use crate::memory::Held;
+use crate::memory::Reservation;
 use crate::offsets::{READ_TIMEOUT, read_log};
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
@@ -45,7 +45,7 @@ pub(super) fn take(
     partition: &mut Partition,
     origin: FetchOrigin,
     mut fetched: Fetched,
-    held: &Arc<Held>,
+    reservation: &Arc<Reservation>,
     recoder: &mut Recoder,
     cx: &Context,
     effects: &mut Effects,
@@ -99,7 +99,7 @@ pub(super) fn take(
         partition,
         fetched.batches,
         fetched.aborted,
-        held,
+        reservation,
         fetcher.destination,
         recoder,
     );
@@ -232,7 +232,7 @@ pub(crate) fn source_log_read(
     // The next fetch tries again.
     let is_current = partition.machine().is_positioned()
         && partition.queue().reading().offset == offset
-        && cx.ownership.holds(partition.name());
+        && cx.ownership.owns(partition.name());
     if !is_current {
         return;
     }

@@ -113,7 +113,7 @@ impl Request {
             max_bytes: number(self.max_bytes),
             read_committed: key.isolation == IsolationLevel::ReadCommitted,
         };
-        let reserved = memory.hold(key.destination, self.reserved_bytes);
+        let reserved = memory.reserve_for(key.destination, self.reserved_bytes);
         let TimedCluster { cluster, timeout } = cx.source();
         let timeout = timeout.saturating_add(self.max_wait);
         let contact = Arc::clone(&cx.parts.source_contact);

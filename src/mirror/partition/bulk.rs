@@ -134,7 +134,7 @@ impl Partition {
             now_ms: (cx.parts.wall_clock_ms)(),
             work: self.bulk_work(),
             stage: self.fill_stage(),
-            may_write: self.recorded.is_settled() && cx.ownership.holds(&self.name),
+            may_write: self.recorded.is_settled() && cx.ownership.owns(&self.name),
             is_allowed: means.method == Method::Append,
             is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == Way::Bulk),
             is_same_topic: topic_identity == TopicIdentity::Same,

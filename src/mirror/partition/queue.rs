@@ -13,7 +13,7 @@ use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::batch::RawBatch;
 
-use crate::memory::Held;
+use crate::memory::Reservation;
 
 /// A partition with more queued bytes has a backlog, even if all its records are fetched.
 const BACKLOG_BYTES: usize = 256 * 1024;
@@ -26,13 +26,13 @@ const STALL_LIMIT: Duration = Duration::from_secs(1);
 pub(crate) struct Queued {
     pub(crate) span: Span,
     pub(crate) batch: RawBatch,
-    pub(crate) held: Arc<Held>,
+    pub(crate) reservation: Arc<Reservation>,
     /// The number of its offsets that a bulk fill has taken with fillers.
     pub(crate) fillers: u64,
 }
 
 impl Queued {
-    pub(crate) fn new(batch: RawBatch, held: Arc<Held>) -> Self {
+    pub(crate) fn new(batch: RawBatch, reservation: Arc<Reservation>) -> Self {
         let header = batch.header;
         let span = Span {
             first_offset: header.base_offset,
@@ -44,7 +44,7 @@ impl Queued {
         Self {
             span,
             batch,
-            held,
+            reservation,
             fillers: 0,
         }
     }

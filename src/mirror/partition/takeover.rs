@@ -181,7 +181,7 @@ impl Partition {
         // Only a fetch confirms a leader, and a prefix needs no fetch.
         let has_new_source =
             self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
-        if cx.is_ending || has_new_source || !cx.ownership.holds(&self.name) {
+        if cx.is_ending || has_new_source || !cx.ownership.owns(&self.name) {
             self.takeover.withdraw();
             if !self.takeover.is_led() {
                 self.resume_after_takeover(cx, effects);

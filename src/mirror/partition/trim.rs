@@ -72,7 +72,7 @@ impl Partition {
         // A target is only valid for the owner, and for the two topics whose logs were compared.
         // During a takeover, no broker of the destination leads the partition.
         is_due
-            && cx.ownership.holds(self.name())
+            && cx.ownership.owns(self.name())
             && self.has_same_topics(cx)
             && !self.takeover.is_led()
     }

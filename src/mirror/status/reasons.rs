@@ -281,7 +281,7 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     let Some((broker, _)) = cx.parts.destination.leader(name) else {
         return "waiting for a leader on the destination".to_owned();
     };
-    if !cx.ownership.holds(name) {
+    if !cx.ownership.owns(name) {
         return "waiting to reach the group coordinator on the destination".to_owned();
     }
     if !partition.recorded().is_settled() {

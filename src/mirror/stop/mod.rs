@@ -105,7 +105,7 @@ pub(super) fn inputs(
             .is_silent(now, cx.parts.config.fetch.max_wait)
             || source_liveness::is_dead(cx),
         high_watermark,
-        may_decide: cx.ownership.holds(name) && (!has_fillers || partition.bulk().may_fence()),
+        may_decide: cx.ownership.owns(name) && (!has_fillers || partition.bulk().may_fence()),
         is_same_topic: compare_topic_ids(
             partition.destination_topic_id(),
             Some(current_topic_id),

@@ -27,7 +27,7 @@ use self::feed::{Feed, Source};
 use super::context::Context;
 use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::PartitionKey;
-use super::memory::{Held, Memory};
+use super::memory::{Memory, Reservation};
 use super::partition::{BegunOrder, Order, Partition, Partitions, RecordsOrder};
 use super::rate_limit::SharedPace;
 use super::response::{Response, TakeoverOutcome};
@@ -51,7 +51,11 @@ const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
 /// True if the partition's next offsets without records are left to a takeover, now or soon. Then
 /// no filler may go out.
-pub(crate) fn holds_back(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+pub(crate) fn delays_appends(
+    partition: &mut Partition,
+    cx: &Context,
+    effects: &mut Effects,
+) -> bool {
     let fill = cx.parts.config.fill;
     let Some(takeover) = &cx.parts.takeover else {
         return false;
@@ -159,7 +163,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
         && !lacks_goal
         && !cx.is_ending
         && cx.topics.is_held(&name.topic)
-        && cx.ownership.holds(name)
+        && cx.ownership.owns(name)
 }
 
 /// The task that has the broker id, or waits for it.
@@ -193,7 +197,7 @@ pub(super) struct Takeovers {
     rest_until: Instant,
     running: Option<Running>,
     /// The memory of the feeds, and its size.
-    reserved: Option<(Held, usize)>,
+    reserved: Option<(Reservation, usize)>,
     /// An earlier process may have left its registration, which no partition shows.
     may_be_registered: bool,
     /// The replicas of the partitions may have changed since none of them was on the broker id.
@@ -367,7 +371,7 @@ impl Takeovers {
                 topic_id: partition.destination_topic_id(),
                 end: order.end,
                 content,
-                permit: Arc::new(move || permit.holds(&name)),
+                permit: Arc::new(move || permit.covers(&name)),
                 reached,
             });
         });

@@ -262,9 +262,9 @@ async fn backlogs_leave_memory_for_long_polls() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let memory = &mut harness.mirror.memory;
-    let mut held = Vec::new();
+    let mut reservation = Vec::new();
     while memory.has_room_for_backlog(BrokerId(1), 1 << 20) {
-        held.push(memory.hold(BrokerId(1), 1 << 20));
+        reservation.push(memory.reserve_for(BrokerId(1), 1 << 20));
     }
     harness.fetched(key, with(10, 40));
     assert!(harness.is_fetching(key));

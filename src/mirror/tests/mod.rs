@@ -356,10 +356,13 @@ impl Harness {
     }
 
     pub(super) fn queue_batch(&mut self, key: PartitionKey, batch: RawBatch) {
-        let held = self.mirror.memory.hold(BrokerId(1), batch.bytes.len());
+        let reservation = self
+            .mirror
+            .memory
+            .reserve_for(BrokerId(1), batch.bytes.len());
         self.partition(key)
             .queue_mut()
-            .push(Queued::new(batch, Arc::new(held)));
+            .push(Queued::new(batch, Arc::new(reservation)));
     }
 
     /// Handles one response. All other requests get none.

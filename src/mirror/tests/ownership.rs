@@ -24,9 +24,9 @@ async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
         let key = harness.mirroring(10);
         let name = harness.partition(key).name().clone();
         let permit = harness.with(key, |partition, cx, _| partition.permit(cx));
-        assert!(permit.holds(&name));
+        assert!(permit.covers(&name));
         end(&mut harness, key);
-        assert!(!permit.holds(&name));
+        assert!(!permit.covers(&name));
     }
 }
 

@@ -106,11 +106,11 @@ async fn a_fetcher_that_found_no_memory_looks_again() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let all = harness.mirror.memory.share_bytes();
-    let held = harness.mirror.memory.hold(BrokerId(1), all);
+    let reservation = harness.mirror.memory.reserve_for(BrokerId(1), all);
     harness.fetched(key, FetchOutcome::default());
     harness.pass(Duration::from_secs(5));
     assert!(!harness.is_fetching(key));
-    drop(held);
+    drop(reservation);
     harness.pass(Duration::from_secs(1));
     assert!(harness.is_fetching(key));
 }

@@ -152,7 +152,7 @@ async fn a_prefix_above_the_limit_jumps_or_waits() {
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
         harness.step(key, PartitionAction::Begin);
-        assert!(harness.with(key, crate::takeovers::holds_back));
+        assert!(harness.with(key, crate::takeovers::delays_appends));
     };
     find_prefix(&mut harness);
     let job = harness.partition(key).takeover().waiting().unwrap();

@@ -6,7 +6,7 @@ use truemirror_domain::side::Side;
 
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;
-use crate::survey::{Connected, Pair, Remedy, SurveyError};
+use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// ACLs or quotas.
 struct Kind {
@@ -38,10 +38,10 @@ const QUOTAS: Kind = Kind {
 };
 
 /// Checks that truemirror can read the ACLs of the source and change those of the destination.
-pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let source = pair.source;
-    let destination = pair.destination;
+pub(super) async fn acls(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let mirror = clusters.mirror;
+    let source = clusters.source;
+    let destination = clusters.destination;
     if mirror.acls.filter.is_empty() {
         return;
     }
@@ -66,10 +66,10 @@ pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
 }
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
-pub(super) async fn quotas(pair: &Pair<'_>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let source = pair.source;
-    let destination = pair.destination;
+pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let mirror = clusters.mirror;
+    let source = clusters.source;
+    let destination = clusters.destination;
     if !mirror.quotas.sync {
         return;
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::plan::existing::Outcome;
+use crate::plan::existing::TopicFate;
 use crate::survey::ClusterRefusal;
 use crate::survey::topics::TakenBy;
 
@@ -42,7 +42,7 @@ pub(super) enum RowCause {
     /// The patterns do not select a mirrored topic.
     Unselected,
     /// A topic exists at the destination before the mirror begins.
-    Existing(Outcome),
+    Existing(TopicFate),
     /// A partition gets transactions faster than the destination fills their holes.
     FastTransactions,
     /// `run` would fail a partition for `prefix_limit`.

@@ -13,56 +13,60 @@ use truemirror_removal::may_create;
 use super::permissions::{CREATE, Operation, READ, WRITE, allowed, missing};
 use super::report::{CheckReport, some};
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{Pair, Remedy};
+use crate::survey::{MirrorClusters, Remedy};
 
 const WHAT: &str = "on_divergence";
 
-pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let policy = &pair.mirror.policy;
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let policy = &clusters.mirror.policy;
     // The rows of the destination say why no broker responds.
-    let Ok(connection) = pair.destination.controller().await else {
+    let Ok(connection) = clusters.destination.controller().await else {
         return;
     };
 
     if policy.on_divergence == OnDivergence::Recreate {
-        check_deletion(pair, report).await;
-        check_recreation(&connection, pair, planned, report).await;
+        check_deletion(clusters, report).await;
+        check_recreation(&connection, clusters, planned, report).await;
     }
     if policy.on_divergence != OnDivergence::Fail && policy.rescue {
-        check_rescue_topics(&connection, pair, planned, report).await;
+        check_rescue_topics(&connection, clusters, planned, report).await;
     }
 }
 
 /// Another row says if the brokers do not show their configs.
-async fn check_deletion(pair: &Pair<'_>, report: &mut CheckReport) {
-    let settings = broker_settings(&pair.destination.cluster)
+async fn check_deletion(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let settings = broker_settings(&clusters.destination.cluster)
         .await
         .unwrap_or_default();
     let setting = settings.get("delete.topic.enable");
     if setting.is_some_and(|setting| setting.value.as_deref() == Some("false")) {
         let found = format!(
             "{} has delete.topic.enable=false, so truemirror could not recreate a diverged topic",
-            pair.destination.name()
+            clusters.destination.name()
         );
         let remedy =
             "set it to true, or set mirror.policy.on_divergence to \"truncate\" or \"fail\"";
-        report.fail(WHAT, &pair.mirror.name, found, remedy);
+        report.fail(WHAT, &clusters.mirror.name, found, remedy);
     }
 }
 
 async fn check_recreation(
     connection: &Connection,
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    let destination = pair.destination;
+    let destination = clusters.destination;
     let existing: Vec<_> = planned
         .keys()
         .filter(|name| destination.listing.topics.contains_key(*name))
         .cloned()
         .collect();
-    let lacking = topics_without_rights(connection, pair, &existing, &[]).await;
+    let lacking = topics_without_rights(connection, clusters, &existing, &[]).await;
     if lacking.is_empty() {
         return;
     }
@@ -73,17 +77,17 @@ async fn check_recreation(
     );
     let tools = &destination.tools;
     let remedy = Remedy::with_grant(tools, tools.grant_each(&["Create"], "--topic", &lacking));
-    report.fail(WHAT, &pair.mirror.name, found, remedy);
+    report.fail(WHAT, &clusters.mirror.name, found, remedy);
 }
 
 async fn check_rescue_topics(
     connection: &Connection,
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
     let examples: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
-    let lacking = topics_without_rights(connection, pair, &examples, &[WRITE, READ]).await;
+    let lacking = topics_without_rights(connection, clusters, &examples, &[WRITE, READ]).await;
     let prefixes: Vec<String> = planned
         .keys()
         .zip(&examples)
@@ -98,25 +102,25 @@ async fn check_rescue_topics(
         "a permission is missing for the rescue topics {}: a topic with records that exist only on \
          {} would stay FAILED",
         some(&prefixes),
-        pair.destination.name()
+        clusters.destination.name()
     );
     let topics = prefixes
         .iter()
         .flat_map(|prefix| ["--topic", prefix.as_str()]);
     let resources: Vec<&str> = topics.chain(PREFIXED).collect();
     let operations = ["Create", "Write", "Read"];
-    let remedy = Remedy::grant(&pair.destination.tools, &operations, &resources);
-    report.warn(WHAT, &pair.mirror.name, found, remedy);
+    let remedy = Remedy::grant(&clusters.destination.tools, &operations, &resources);
+    report.warn(WHAT, &clusters.mirror.name, found, remedy);
 }
 
 /// The topics that truemirror may not create, or on which it lacks one of `operations`.
 async fn topics_without_rights(
     connection: &Connection,
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     operations: &[Operation],
 ) -> Vec<Arc<str>> {
-    let timeout = pair.destination.time_limit;
+    let timeout = clusters.destination.time_limit;
     let rights = allowed(connection, topics, timeout).await;
 
     let mut lacking = Vec::new();

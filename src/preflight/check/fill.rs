@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use super::cause::RowCause;
 use super::report::CheckReport;
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::cost::estimate;
 use crate::survey::topics::{MirrorTopics, to_be_copied};
 
 /// `deleted` has the topics that `run` deletes and copies again.
 pub(super) async fn check(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     deleted: &BTreeSet<Arc<str>>,
     report: &mut CheckReport,
 ) {
-    let label = pair.mirror.name.as_str();
-    let costs = estimate(pair, &to_be_copied(planned), deleted).await;
+    let label = clusters.mirror.name.as_str();
+    let costs = estimate(clusters, &to_be_copied(planned), deleted).await;
     if let Some(error) = costs.unreadable {
         report.warn("prefix", label, error.found, error.remedy);
     }

@@ -187,7 +187,7 @@ mod tests {
     use truemirror_kafka::admin::{ConfigEntry, ConfigSource};
     use truemirror_wire::consumer_protocol::encode;
 
-    use super::super::report::Verdict;
+    use super::super::report::CheckResult;
     use super::*;
 
     fn configs(min: &str, max: &str) -> Configs {
@@ -206,11 +206,11 @@ mod tests {
     #[test]
     fn the_session_timeout_must_be_within_the_brokers_limits() {
         for (configs, wanted, message) in [
-            (configs("6000", "1800000"), Verdict::Ok, "6s to 30m"),
-            (configs("10000", "10000"), Verdict::Ok, "10s to 10s"),
-            (Configs::new(), Verdict::Ok, "unknown to unknown"),
-            (configs("10001", "1800000"), Verdict::Fail, "10s 1ms"),
-            (configs("6000", "9999"), Verdict::Fail, "9s 999ms"),
+            (configs("6000", "1800000"), CheckResult::Ok, "6s to 30m"),
+            (configs("10000", "10000"), CheckResult::Ok, "10s to 10s"),
+            (Configs::new(), CheckResult::Ok, "unknown to unknown"),
+            (configs("10001", "1800000"), CheckResult::Fail, "10s 1ms"),
+            (configs("6000", "9999"), CheckResult::Fail, "9s 999ms"),
         ] {
             let group = config::Group {
                 id: "g".to_owned(),
@@ -236,12 +236,12 @@ mod tests {
         };
         let read = 1 << 3;
         for (group, wanted) in [
-            (group("truemirror", 2, read), Verdict::Ok),
-            (group("", 0, read), Verdict::Ok),
-            (group("range", 0, read), Verdict::Ok),
-            (group("", 0, i32::MIN), Verdict::Ok),
-            (group("range", 1, read), Verdict::Fail),
-            (group("", 0, 1 << 8), Verdict::Fail),
+            (group("truemirror", 2, read), CheckResult::Ok),
+            (group("", 0, read), CheckResult::Ok),
+            (group("range", 0, read), CheckResult::Ok),
+            (group("", 0, i32::MIN), CheckResult::Ok),
+            (group("range", 1, read), CheckResult::Fail),
+            (group("", 0, 1 << 8), CheckResult::Fail),
         ] {
             let mut report = CheckReport::default();
             check_described("g", BrokerId(1), &group, "grant".into(), &mut report);
@@ -279,8 +279,12 @@ mod tests {
             let group = DescribedGroup::default().with_members(members_there.into());
             let mut report = CheckReport::default();
             loopback(&group, &mut report);
-            let found: Vec<Verdict> = report.rows.iter().map(|row| row.result).collect();
-            let wanted = if warns { vec![Verdict::Warn] } else { vec![] };
+            let found: Vec<CheckResult> = report.rows.iter().map(|row| row.result).collect();
+            let wanted = if warns {
+                vec![CheckResult::Warn]
+            } else {
+                vec![]
+            };
             assert_eq!(found, wanted, "{members:?}");
         }
     }

@@ -20,7 +20,7 @@ use super::cause::RowCause;
 use super::grants::{Kind, Rights};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
-use crate::survey::{Connected, Pair, Remedy};
+use crate::survey::{Connected, MirrorClusters, Remedy};
 
 const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";
@@ -29,19 +29,19 @@ const CONFIGS: &str = "group configs";
 const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
-pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    let label = pair.mirror.name.as_str();
-    if !pair.mirror.groups.sync {
+pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let label = clusters.mirror.name.as_str();
+    if !clusters.mirror.groups.sync {
         return report.ok(CHECK, label, "not synced: mirror.groups.sync = false");
     }
 
-    let groups = matching_groups(pair, report).await;
-    check_visible(pair, &groups, report).await;
+    let groups = matching_groups(clusters, report).await;
+    check_visible(clusters, &groups, report).await;
     if !groups.is_empty() {
-        check_commit_right(label, &groups, pair.destination, report).await;
+        check_commit_right(label, &groups, clusters.destination, report).await;
     }
 
-    if let Err(error) = configs(pair, report).await {
+    if let Err(error) = configs(clusters, report).await {
         let remedy = "check again; if the error persists, see the broker's log";
         report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
     }
@@ -49,8 +49,8 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
 
 /// The sorted groups of the source that the mirror selects. A broker that does not list its groups
 /// gets a row.
-async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<str>> {
-    let source = pair.source;
+async fn matching_groups(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> Vec<Arc<str>> {
+    let source = clusters.source;
     let responses = source.on_each_broker(|connection| list_groups(connection, source.time_limit));
 
     let mut groups: BTreeSet<Arc<str>> = BTreeSet::new();
@@ -60,7 +60,7 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
                 for group in listed {
                     let kind = group_kind(&group.protocol_type, &group.group_type);
                     let id = group.group_id.as_str();
-                    if kind != GroupKind::Other && pair.mirror.groups.filter.matches(id) {
+                    if kind != GroupKind::Other && clusters.mirror.groups.filter.matches(id) {
                         groups.insert(id.into());
                     }
                 }
@@ -70,7 +70,7 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
                 let found = format!("broker {broker} of {}: {}", source.name(), chain(&error));
                 report.warn(
                     CHECK,
-                    &pair.mirror.name,
+                    &clusters.mirror.name,
                     RowCause::GroupRequestFailed.observed(found),
                     "check again; if the error persists, see the broker's log",
                 );
@@ -82,10 +82,13 @@ async fn matching_groups(pair: &Pair<'_>, report: &mut CheckReport) -> Vec<Arc<s
 
 /// Checks the rights for the configs of groups. They are optional: records and offsets are copied
 /// without them.
-async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupCallError> {
-    let mirror = pair.mirror;
-    let source = pair.source;
-    let destination = pair.destination;
+async fn configs(
+    clusters: &MirrorClusters<'_>,
+    report: &mut CheckReport,
+) -> Result<(), GroupCallError> {
+    let mirror = clusters.mirror;
+    let source = clusters.source;
+    let destination = clusters.destination;
     let label = mirror.name.as_str();
     let is_selected = |group: &str| mirror.groups.filter.matches(group);
     let at_source = find_group_configs(
@@ -169,15 +172,19 @@ fn is_denied(values: &Result<Values, Refusal>) -> bool {
 }
 
 /// Brokers silently leave out groups without Describe.
-async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckReport) {
-    let label = pair.mirror.name.as_str();
-    let source = pair.source;
+async fn check_visible(
+    clusters: &MirrorClusters<'_>,
+    groups: &[Arc<str>],
+    report: &mut CheckReport,
+) {
+    let label = clusters.mirror.name.as_str();
+    let source = clusters.source;
     if !groups.is_empty() {
         let found = format!("{} groups match: {}", groups.len(), some(groups));
         return report.ok(CHECK, label, found);
     }
 
-    let scopes = Scope::of_all(&pair.mirror.groups.filter.include);
+    let scopes = Scope::of_all(&clusters.mirror.groups.filter.include);
     if sees_all(source, &scopes).await {
         return report.ok(CHECK, label, "no group matches");
     }

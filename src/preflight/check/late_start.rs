@@ -13,16 +13,16 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use super::CheckReport;
 use crate::check::report::some;
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::topics::configs;
 
 /// Comes before all other reads of the source's logs, because it lets them begin at these offsets.
-pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckReport) {
-    let source = pair.source;
-    let label = pair.mirror.name.as_str();
+pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &mut CheckReport) {
+    let source = clusters.source;
+    let label = clusters.mirror.name.as_str();
     let source_metadata = Arc::clone(&source.listing);
-    let destination_metadata = Arc::clone(&pair.destination.listing);
-    let selected = pair
+    let destination_metadata = Arc::clone(&clusters.destination.listing);
+    let selected = clusters
         .selected()
         .into_iter()
         .map(|(name, _)| Arc::clone(name));
@@ -33,7 +33,7 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         return;
     }
 
-    let beginning = pair.states.beginning(&label.into(), start);
+    let beginning = clusters.states.beginning(&label.into(), start);
     let planned = first_offsets(
         &source.cluster,
         &source_metadata,
@@ -91,7 +91,7 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         );
     }
 
-    let states = pair.states.clone();
+    let states = clusters.states.clone();
     let first_offset = move |name: &TopicPartition| match planned.get(&name.topic) {
         Some(offsets) => offsets.get(&name.partition).copied().unwrap_or(0),
         None => {

@@ -51,13 +51,13 @@ pub use self::grants::{
 use self::next_step::command_with_file;
 pub use self::offline::check_offline;
 use self::report::CheckReport;
-pub use self::report::Verdict;
+pub use self::report::CheckResult;
 pub use self::service_access::unreadable_for_service;
 pub use self::table::{Findings, Table, TableRow};
 use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, Pair, Remedy};
+use super::survey::{self, Connected, MirrorClusters, Remedy};
 
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
@@ -96,20 +96,20 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let CheckedSite {
         mut reached,
         mut is_new,
-    } = Box::pin(check_clusters(config, Site::Own, &mut report)).await;
+    } = Box::pin(check_clusters(config, WhichSite::Own, &mut report)).await;
     // A pair has two clusters. If one of them is silent, the other site would repeat its rows.
     if reached.len() > 1
         && let Some(other) = &sites.other
     {
-        let other = Box::pin(check_clusters(other, Site::Other, &mut report)).await;
+        let other = Box::pin(check_clusters(other, WhichSite::Other, &mut report)).await;
         reached.extend(other.reached);
         is_new &= other.is_new;
     }
 
-    let has_findings = report.has(Verdict::Warn) || report.has(Verdict::Fail);
+    let has_findings = report.has(CheckResult::Warn) || report.has(CheckResult::Fail);
     let options = GrantOptions::new(flags, sites.other.as_ref());
     let scripts = grants::lacking(sites, &options, &reached, has_findings).await;
-    if sites.other.is_some() && !report.has(Verdict::Fail) {
+    if sites.other.is_some() && !report.has(CheckResult::Fail) {
         for script in &scripts {
             let found = format!(
                 "permissions for a drill, a switch or a repair are missing on {}: {}",
@@ -142,7 +142,7 @@ struct CheckedSite<'c> {
 
 /// The site whose configuration is checked. Only a host of the site itself reaches its controllers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Site {
+enum WhichSite {
     Own,
     Other,
 }
@@ -150,7 +150,7 @@ enum Site {
 /// Checks the clusters of one site.
 async fn check_clusters<'c>(
     config: &'c Config,
-    site: Site,
+    site: WhichSite,
     whole_report: &mut CheckReport,
 ) -> CheckedSite<'c> {
     let mut report = CheckReport::default();
@@ -210,7 +210,7 @@ async fn check_clusters<'c>(
 /// Checks what all mirrors need of the destination, and returns its states if they can be read.
 async fn check_destination(
     config: &Config,
-    site: Site,
+    site: WhichSite,
     destination: &Connected,
     report: &mut CheckReport,
 ) -> Option<ReadModel> {
@@ -222,7 +222,7 @@ async fn check_destination(
     // The rows about the state topic say why it cannot be read.
     let states = survey::state::read(&config.state, destination).await;
 
-    if site == Site::Own {
+    if site == WhichSite::Own {
         takeover::check(&config.destination, destination, report).await;
     }
     states.ok()
@@ -254,7 +254,7 @@ async fn check_mirror(
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
     if let Some((destination, states)) = destination_with_states {
         let upstream = survey::state::of_source(&config.state, &source).await;
-        let pair = Pair {
+        let clusters = MirrorClusters {
             config,
             mirror,
             source: &source,
@@ -262,8 +262,8 @@ async fn check_mirror(
             states,
             upstream: &upstream,
         };
-        selector = pair.selector();
-        check_copy(&pair, taken, report).await;
+        selector = clusters.selector();
+        check_copy(&clusters, taken, report).await;
     }
 
     let partitions = memory::selected_partitions(&selector, &source);
@@ -272,37 +272,44 @@ async fn check_mirror(
 
 /// The checks of a mirror that need both of its clusters.
 async fn check_copy(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) {
-    Box::pin(late_start::check(pair, pair.mirror.topics.start, report)).await;
-    let pairing = Box::pin(survey::topics::pairing(pair)).await.map(Arc::new);
-    let planned = plan_topics(pair, pairing.as_deref(), taken).await;
+    Box::pin(late_start::check(
+        clusters,
+        clusters.mirror.topics.start,
+        report,
+    ))
+    .await;
+    let pairing = Box::pin(survey::topics::pairing(clusters))
+        .await
+        .map(Arc::new);
+    let planned = plan_topics(clusters, pairing.as_deref(), taken).await;
 
-    topics::check(pair, &planned, report).await;
-    old_copies::check(pair, report);
-    for row in plan::unselected::rows(pair) {
+    topics::check(clusters, &planned, report).await;
+    old_copies::check(clusters, report);
+    for row in plan::unselected::rows(clusters) {
         let found = format!("{}: {}", row.name, row.remark);
         let found = RowCause::Unselected.at_topic(&row.name, found);
         report.warn("unselected topic", &row.mirror, found, Remedy::in_finding());
     }
 
-    groups::check(pair, report).await;
-    acls_and_quotas::acls(pair, report).await;
-    acls_and_quotas::quotas(pair, report).await;
-    read_only::check(pair, report).await;
-    write_fence::check(pair, &planned, report).await;
-    divergence::check(pair, &planned, report).await;
-    Box::pin(readiness::check(pair, pairing, report)).await;
+    groups::check(clusters, report).await;
+    acls_and_quotas::acls(clusters, report).await;
+    acls_and_quotas::quotas(clusters, report).await;
+    read_only::check(clusters, report).await;
+    write_fence::check(clusters, &planned, report).await;
+    divergence::check(clusters, &planned, report).await;
+    Box::pin(readiness::check(clusters, pairing, report)).await;
 
     // With the wrong source, the mirror copies nothing, so its logs need no look.
-    if plan::wrong_source_row(pair).is_none() {
-        let existing = plan::existing::plan(pair, &planned).await;
+    if plan::wrong_source_row(clusters).is_none() {
+        let existing = plan::existing::plan(clusters, &planned).await;
         existing_topics(&existing, report);
-        moved_groups::check(pair, &existing.restarts.moved_groups, report);
-        transactions::check(pair, &survey::topics::to_be_copied(&planned), report).await;
-        fill::check(pair, &planned, &existing.restarts.deleted, report).await;
+        moved_groups::check(clusters, &existing.restarts.moved_groups, report);
+        transactions::check(clusters, &survey::topics::to_be_copied(&planned), report).await;
+        fill::check(clusters, &planned, &existing.restarts.deleted, report).await;
     }
 }
 

@@ -5,15 +5,15 @@ use truemirror_kafka::cluster::tools::in_prose;
 
 use super::report::{CheckReport, some};
 use crate::plan::moved_groups::MovedGroups;
-use crate::survey::{Pair, Remedy};
+use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "groups of a repair";
 
 /// The most groups in the row. `plan` has a row for each.
 const SHOWN_GROUPS: usize = 20;
 
-pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckReport) {
-    let mirror = &pair.mirror.name;
+pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: &mut CheckReport) {
+    let mirror = &clusters.mirror.name;
 
     let sentences: Vec<String> = moved
         .places
@@ -28,7 +28,7 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
         let remedy = format!(
             "stop their consumers on {} until the repair is complete; truemirror plan lists all \
              groups",
-            pair.destination.name()
+            clusters.destination.name()
         );
         report.warn(CHECK, mirror, found, remedy);
     }
@@ -38,10 +38,10 @@ pub(super) fn check(pair: &Pair<'_>, moved: &MovedGroups, report: &mut CheckRepo
         let found = format!(
             "Describe is missing on {} for {}: if they consume a topic that is repaired, they may \
              skip records",
-            pair.destination.name(),
+            clusters.destination.name(),
             some(hidden)
         );
-        let tools = &pair.destination.tools;
+        let tools = &clusters.destination.tools;
         let remedy = Remedy::with_grant(tools, tools.grant_each(&["Read"], "--group", hidden));
         report.warn(CHECK, mirror, found, remedy);
     }

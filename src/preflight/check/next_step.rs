@@ -7,7 +7,7 @@ use truemirror_kafka::cluster::tools::quoted;
 use truemirror_terminal::arguments::DEFAULT_CONFIG;
 
 use super::Sites;
-use super::report::{CheckReport, Verdict};
+use super::report::{CheckReport, CheckResult};
 
 /// A command that reads `file`. It has `--config` only if this shell needs it.
 pub(super) fn command_with_file(name: &str, file: &Path) -> String {
@@ -23,7 +23,7 @@ pub(super) fn command_with_file(name: &str, file: &Path) -> String {
 
 /// `None` if the configuration is from no file, so that no command can name it.
 pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
-    if report.has(Verdict::Fail) {
+    if report.has(CheckResult::Fail) {
         let check = sites.command("check")?;
         return Some(format!("Fix each FAIL, then check again: {check}"));
     }

@@ -6,27 +6,27 @@ use std::sync::Arc;
 use truemirror_domain::side::BySide;
 
 use super::report::{CheckReport, some};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 
-pub(super) fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    if pair.mirror.pair.is_none() {
+pub(super) fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    if clusters.mirror.pair.is_none() {
         return;
     }
 
     let BySide {
         source,
         destination,
-    } = pair.config.cluster_names(pair.mirror);
+    } = clusters.config.cluster_names(clusters.mirror);
     let prefix = format!("{destination}.");
 
-    let at_destination = &pair.destination.listing.topics;
+    let at_destination = &clusters.destination.listing.topics;
     let would_return = |name: &&Arc<str>| {
         let has_original = name
             .strip_prefix(&prefix)
             .is_some_and(|original| at_destination.contains_key(original));
         has_original && !at_destination.contains_key(*name)
     };
-    let selected = pair.selected().into_iter().map(|(name, _)| name);
+    let selected = clusters.selected().into_iter().map(|(name, _)| name);
     let copies: Vec<_> = selected.filter(would_return).collect();
     if copies.is_empty() {
         return;
@@ -34,7 +34,7 @@ pub(super) fn check(pair: &Pair<'_>, report: &mut CheckReport) {
 
     report.warn(
         "topics",
-        &pair.mirror.name,
+        &clusters.mirror.name,
         format!(
             "these topics on {source} look like MirrorMaker 2's copies from {destination}, and the \
              pair would mirror them back: {}",

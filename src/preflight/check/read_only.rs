@@ -13,15 +13,15 @@ use truemirror_kafka::cluster::tools::quoted;
 
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::survey::{Pair, Remedy};
+use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "read_only";
 
 /// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
 /// lock out.
-pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let destination = pair.destination;
+pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let mirror = clusters.mirror;
+    let destination = clusters.destination;
     if mirror.read_only != ReadOnlyPolicy::Acl {
         return;
     }
@@ -57,15 +57,15 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     }
 
-    if may_be_super_user(pair, report).await {
-        warn_of_lockout(pair, &rules, report);
+    if may_be_super_user(clusters, report).await {
+        warn_of_lockout(clusters, &rules, report);
     }
 }
 
 /// False if a broker proves that our principal is not a super user.
-async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
-    let mirror = pair.mirror;
-    let destination = pair.destination;
+async fn may_be_super_user(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> bool {
+    let mirror = clusters.mirror;
+    let destination = clusters.destination;
     let group = probe_group(rand::random());
 
     for (broker, connection) in &destination.brokers {
@@ -102,11 +102,15 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
 }
 
 /// Warns about topics without ACLs: the first ACL of a topic can lock out its readers.
-fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let destination = pair.destination;
+fn warn_of_lockout(
+    clusters: &MirrorClusters<'_>,
+    rules: &BTreeSet<AclRule>,
+    report: &mut CheckReport,
+) {
+    let mirror = clusters.mirror;
+    let destination = clusters.destination;
     let others = Acls::new(rules.iter().filter(|rule| topic_of(rule).is_none()));
-    let without_acls: Vec<&Arc<str>> = pair
+    let without_acls: Vec<&Arc<str>> = clusters
         .selected()
         .into_iter()
         .map(|(name, _)| name)

@@ -15,26 +15,29 @@ use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Measured, Process, Severity};
 
 use super::cause::RowCause;
-use super::report::{CheckReport, Verdict};
-use crate::survey::{Pair, Remedy};
+use super::report::{CheckReport, CheckResult};
+use crate::survey::{MirrorClusters, Remedy};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     pairing: Option<Arc<Pairing>>,
     report: &mut CheckReport,
 ) {
-    let config = pair.config;
-    let mirror = pair.mirror;
+    let config = clusters.config;
+    let mirror = clusters.mirror;
     let is_one_file = config.other_site.is_some();
-    let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
+    let is_new = clusters
+        .states
+        .mirror(&mirror.name.as_str().into())
+        .is_none();
 
     // The usual cause is a missing permission on the other state topic, so the remedy is a grant.
     let is_unreadable = pairing
         .as_ref()
         .is_some_and(|pairing| pairing.link() == Link::Unreadable);
-    let reader = &pair.source.tools;
+    let reader = &clusters.source.tools;
 
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
@@ -54,11 +57,11 @@ pub(super) async fn check(
         config,
         mirror,
         BySide {
-            source: &pair.source.cluster,
-            destination: &pair.destination.cluster,
+            source: &clusters.source.cluster,
+            destination: &clusters.destination.cluster,
         },
-        pair.states,
-        pair.upstream,
+        clusters.states,
+        clusters.upstream,
         pairing,
     );
     let verdicts = inspector
@@ -73,8 +76,8 @@ pub(super) async fn check(
 
         for finding in verdict.findings {
             let add_row = match row_result(&finding, mirror.pair.is_some(), is_new) {
-                Some(Verdict::Fail) => CheckReport::fail,
-                Some(Verdict::Warn | Verdict::Ok) => CheckReport::warn,
+                Some(CheckResult::Fail) => CheckReport::fail,
+                Some(CheckResult::Warn | CheckResult::Ok) => CheckReport::warn,
                 None => continue,
             };
             let is_other_topic_unread =
@@ -101,16 +104,18 @@ pub(super) async fn check(
 
 /// The result of the row for a finding; `None` if it gets no row. A mirror `is_new` if the state
 /// topic does not know it yet.
-fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<Verdict> {
+fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<CheckResult> {
     match finding.rules().in_check {
         InCheck::NoRow => None,
-        InCheck::WarnsOfNote => (finding.severity == Severity::Note).then_some(Verdict::Warn),
-        InCheck::WarnsOfStartedPair => (is_pair && !is_new).then_some(Verdict::Warn),
-        InCheck::FailsOnObstacleOfPair if is_pair && finding.is_obstacle() => Some(Verdict::Fail),
-        InCheck::FailsOnObstacle if finding.is_obstacle() => Some(Verdict::Fail),
-        InCheck::Fails => Some(Verdict::Fail),
+        InCheck::WarnsOfNote => (finding.severity == Severity::Note).then_some(CheckResult::Warn),
+        InCheck::WarnsOfStartedPair => (is_pair && !is_new).then_some(CheckResult::Warn),
+        InCheck::FailsOnObstacleOfPair if is_pair && finding.is_obstacle() => {
+            Some(CheckResult::Fail)
+        }
+        InCheck::FailsOnObstacle if finding.is_obstacle() => Some(CheckResult::Fail),
+        InCheck::Fails => Some(CheckResult::Fail),
         InCheck::Warns | InCheck::FailsOnObstacleOfPair | InCheck::FailsOnObstacle => {
-            Some(Verdict::Warn)
+            Some(CheckResult::Warn)
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::survey::{Connected, Remedy, SurveyError};
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Verdict {
+pub enum CheckResult {
     /// Nothing to do.
     Ok,
     /// Mirroring works, with a restriction.
@@ -22,7 +22,7 @@ pub enum Verdict {
     Fail,
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for CheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Ok => "OK",
@@ -44,7 +44,7 @@ pub(super) struct Row {
     pub(super) title: Option<&'static str>,
     /// Replaces `label` in the default output.
     pub(super) place: Option<String>,
-    pub(super) result: Verdict,
+    pub(super) result: CheckResult,
     pub(super) found: String,
     /// `None` if the row is never folded with other rows.
     pub(super) cause: Option<RowCause>,
@@ -65,12 +65,18 @@ pub(super) struct CheckReport {
 }
 
 impl CheckReport {
-    pub(super) fn has(&self, result: Verdict) -> bool {
+    pub(super) fn has(&self, result: CheckResult) -> bool {
         self.rows.iter().any(|row| row.result == result)
     }
 
     pub(super) fn ok(&mut self, check: &str, label: &str, found: impl Into<Observation>) {
-        self.push(check, label, Verdict::Ok, found.into(), Remedy::default());
+        self.push(
+            check,
+            label,
+            CheckResult::Ok,
+            found.into(),
+            Remedy::default(),
+        );
     }
 
     pub(super) fn warn(
@@ -80,7 +86,7 @@ impl CheckReport {
         found: impl Into<Observation>,
         remedy: impl Into<Remedy>,
     ) {
-        self.push(check, label, Verdict::Warn, found.into(), remedy.into());
+        self.push(check, label, CheckResult::Warn, found.into(), remedy.into());
     }
 
     pub(super) fn fail(
@@ -90,7 +96,7 @@ impl CheckReport {
         found: impl Into<Observation>,
         remedy: impl Into<Remedy>,
     ) {
-        self.push(check, label, Verdict::Fail, found.into(), remedy.into());
+        self.push(check, label, CheckResult::Fail, found.into(), remedy.into());
     }
 
     /// Adds a FAIL row for a request that a cluster refused.
@@ -127,7 +133,7 @@ impl CheckReport {
         &mut self,
         check: &str,
         label: &str,
-        result: Verdict,
+        result: CheckResult,
         found: Observation,
         remedy: Remedy,
     ) {

@@ -1,7 +1,7 @@
 //! The default output of `check`: no passed checks, and each cause once. Must not change a result.
 
 use super::grants::Script;
-use super::report::{Row, Verdict, some};
+use super::report::{CheckResult, Row, some};
 use super::table::{Findings, summary};
 use crate::clauses;
 
@@ -11,8 +11,10 @@ const ABOUT_SHORTCUTS: &str = "Omit \"| sh -e\" to review the commands first. Wi
 impl Findings {
     #[doc(hidden)]
     pub fn short(&self) -> String {
-        let (passed, mut problems): (Vec<&Row>, Vec<&Row>) =
-            self.rows.iter().partition(|row| row.result == Verdict::Ok);
+        let (passed, mut problems): (Vec<&Row>, Vec<&Row>) = self
+            .rows
+            .iter()
+            .partition(|row| row.result == CheckResult::Ok);
 
         let mut entries = Vec::new();
         for script in &self.scripts {
@@ -50,7 +52,7 @@ pub(super) fn problems_text(rows: Vec<&Row>) -> String {
 
 /// One cause with its remedy.
 struct Entry<'r> {
-    result: Verdict,
+    result: CheckResult,
     title: &'r str,
     /// The clusters, directions or mirrors that have the cause.
     places: Vec<&'r str>,
@@ -85,7 +87,7 @@ impl<'r> Entry<'r> {
 
     /// One entry for all rows that `script` would mend.
     fn of_rights(script: &'r Script, rows: &[&Row]) -> Self {
-        let has_failed = rows.iter().any(|row| row.result == Verdict::Fail);
+        let has_failed = rows.iter().any(|row| row.result == CheckResult::Fail);
         let user = script.principal.as_deref().unwrap_or("truemirror");
         let remedy = script
             .shortcut
@@ -94,9 +96,9 @@ impl<'r> Entry<'r> {
 
         Self {
             result: if has_failed {
-                Verdict::Fail
+                CheckResult::Fail
             } else {
-                Verdict::Warn
+                CheckResult::Warn
             },
             title: "permissions",
             places: vec![&script.cluster],

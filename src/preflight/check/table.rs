@@ -6,7 +6,7 @@ use serde::Serialize;
 use truemirror_terminal::output::framed_table;
 
 use super::grants::Script;
-use super::report::{CheckReport, Row, Verdict};
+use super::report::{CheckReport, CheckResult, Row};
 
 /// One line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -16,7 +16,7 @@ pub struct TableRow {
     /// `destination`, the name of a mirror, or `all`.
     pub side: String,
     /// The result.
-    pub result: Verdict,
+    pub result: CheckResult,
     /// The finding.
     pub found: String,
     /// The remedy; empty if there is nothing to do.
@@ -46,13 +46,13 @@ impl Table {
 
     /// True if a check failed.
     pub fn failed(&self) -> bool {
-        self.rows.iter().any(|row| row.result == Verdict::Fail)
+        self.rows.iter().any(|row| row.result == CheckResult::Fail)
     }
 }
 
 /// The number of each result.
-pub(super) fn summary(results: impl Iterator<Item = Verdict> + Clone) -> String {
-    let [ok, warn, fail] = [Verdict::Ok, Verdict::Warn, Verdict::Fail]
+pub(super) fn summary(results: impl Iterator<Item = CheckResult> + Clone) -> String {
+    let [ok, warn, fail] = [CheckResult::Ok, CheckResult::Warn, CheckResult::Fail]
         .map(|verdict| results.clone().filter(|result| *result == verdict).count());
     format!("{ok} OK, {warn} WARN, {fail} FAIL")
 }

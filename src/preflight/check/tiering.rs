@@ -5,14 +5,18 @@ use truemirror_kafka::admin::tiering::TieredStorage;
 
 use super::cause::RowCause;
 use super::report::{CheckReport, some};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, TopicPlan};
 
 const CHECK: &str = "tiered storage";
 
-pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let label = pair.mirror.name.as_str();
-    let storage = TieredStorage::of(&pair.destination.cluster);
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let label = clusters.mirror.name.as_str();
+    let storage = TieredStorage::of(&clusters.destination.cluster);
 
     let mut tiered_copies = Vec::new();
     for (name, topic) in planned {
@@ -27,7 +31,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
             let found = format!(
                 "{name} has remote.storage.enable=true, but the mirrored topic is not tiered"
             );
-            let remedy = remedy(pair, storage.is_enabled().await);
+            let remedy = remedy(clusters, storage.is_enabled().await);
             report.warn(
                 CHECK,
                 label,
@@ -45,7 +49,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
          uploaded records: {}",
         some(&tiered_copies)
     );
-    if pair.config.destination.takeover.is_some() {
+    if clusters.config.destination.takeover.is_some() {
         let remedy =
             "allow time for writing fillers, and use on_divergence = \"recreate\" for repairs";
         report.warn(CHECK, label, found, remedy);
@@ -54,14 +58,14 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     }
 }
 
-fn remedy(pair: &Pair<'_>, has_tiered_storage: Option<bool>) -> String {
-    let destination = pair.destination.name();
+fn remedy(clusters: &MirrorClusters<'_>, has_tiered_storage: Option<bool>) -> String {
+    let destination = clusters.destination.name();
     let disks = format!("size the disks of {destination} for the whole topic");
     if has_tiered_storage == Some(false) {
         return disks;
     }
 
-    let excluded = pair.mirror.topics.config_exclude.texts();
+    let excluded = clusters.mirror.topics.config_exclude.texts();
     let others = Vec::from_iter(excluded.filter(|pattern| !TIERING_PATTERNS.contains(pattern)));
     format!(
         "{disks}, or use its tiered storage. A takeover cannot fill a tiered topic. In \

@@ -21,16 +21,20 @@ use super::permissions::{
 };
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
-use crate::survey::{Connected, Pair, Remedy, SurveyError};
+use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// Checks every topic that the mirror selects.
-pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let destination = pair.destination;
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let mirror = clusters.mirror;
+    let destination = clusters.destination;
     let label = mirror.name.as_str();
 
-    check_patterns(pair, report);
-    let matched = matching_topics(pair, report);
+    check_patterns(clusters, report);
+    let matched = matching_topics(clusters, report);
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     let found = match names.len() {
         0 => "no topic matches".to_owned(),
@@ -42,8 +46,8 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     if names.is_empty() {
         return;
     }
-    check_permissions(pair, &matched, planned, report).await;
-    super::tiering::check(pair, planned, report).await;
+    check_permissions(clusters, &matched, planned, report).await;
+    super::tiering::check(clusters, planned, report).await;
 
     // The row about the replication factor stands for all topics that cannot be created.
     let lacks_brokers = lacks_brokers(mirror, destination);
@@ -51,18 +55,18 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         let has_row = lacks_brokers && matches!(topic.plan, TopicPlan::Uncreatable(_));
         matched.contains_key(*name) && !has_row
     });
-    planned_topics(pair, planned, report);
+    planned_topics(clusters, planned, report);
 }
 
 /// Reports what `run` would do with these topics.
 fn planned_topics<'t>(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     topics: impl Iterator<Item = (&'t Arc<str>, &'t Topic)>,
     report: &mut CheckReport,
 ) {
     const CREATION: &str = "topic creation";
-    let label = pair.mirror.name.as_str();
-    let destination = pair.destination.name();
+    let label = clusters.mirror.name.as_str();
+    let destination = clusters.destination.name();
 
     let mut compacted = Vec::new();
     let mut creatable = 0_usize;
@@ -155,17 +159,17 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
 }
 
 /// Adds a row for each pattern without a match, and for each topic that a ring leaves out.
-fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
-    let mirror = pair.mirror;
-    let source = &pair.source.listing;
-    let tools = &pair.source.tools;
+fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+    let mirror = clusters.mirror;
+    let source = &clusters.source.listing;
+    let tools = &clusters.source.tools;
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
 
     // Before the first run, only one cluster of a pair has the topics.
     let mut names: Vec<_> = source.topics.keys().collect();
-    if mirror.pair.is_some() && pair.states.mirrors().is_empty() {
-        names.extend(pair.destination.listing.topics.keys());
+    if mirror.pair.is_some() && clusters.states.mirrors().is_empty() {
+        names.extend(clusters.destination.listing.topics.keys());
     }
     let used: BTreeSet<&str> = names
         .into_iter()
@@ -178,7 +182,7 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
                 label,
                 format!(
                     "include {text:?} matches no topic on {}",
-                    pair.source.name()
+                    clusters.source.name()
                 ),
                 pattern_remedy(tools, text),
             );
@@ -214,13 +218,16 @@ fn check_patterns(pair: &Pair<'_>, report: &mut CheckReport) {
 }
 
 /// The topics to mirror. Adds a row for each selected topic that cannot be mirrored.
-fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
-    let source = &pair.source.listing;
-    let tools = &pair.source.tools;
-    let label = pair.mirror.name.as_str();
-    let filter = &pair.mirror.topics.filter;
+fn matching_topics(
+    clusters: &MirrorClusters<'_>,
+    report: &mut CheckReport,
+) -> BTreeMap<Arc<str>, TopicMetadata> {
+    let source = &clusters.source.listing;
+    let tools = &clusters.source.tools;
+    let label = clusters.mirror.name.as_str();
+    let filter = &clusters.mirror.topics.filter;
 
-    let selector = pair.selector();
+    let selector = clusters.selector();
     let mut matched = BTreeMap::new();
     for (name, topic) in &source.topics {
         let selection = selector.selection(name, source);
@@ -250,7 +257,7 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
     let is_unknown =
         |name: &Arc<str>| selector.selection(name, source) == TopicSelection::OriginUnknown;
     if matched.keys().any(is_unknown) {
-        let state_topic = pair.config.state.topic.as_str();
+        let state_topic = clusters.config.state.topic.as_str();
         let command = tools.grant(&["Read", "Describe"], &["--topic", state_topic]);
         report.warn(
             "topics",
@@ -258,8 +265,8 @@ fn matching_topics(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<st
             format!(
                 "cannot read {state_topic} on {source}, so truemirror would also mirror the topics \
                  that {source} receives from {destination}",
-                source = pair.source.name(),
-                destination = pair.destination.name()
+                source = clusters.source.name(),
+                destination = clusters.destination.name()
             ),
             Remedy::with_grant(tools, format!("if a permission is missing: {command}")),
         );
@@ -337,14 +344,14 @@ fn check_replication(
 }
 
 async fn check_permissions(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     matched: &BTreeMap<Arc<str>, TopicMetadata>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    let mirror = pair.mirror;
-    let source = pair.source;
-    let destination = pair.destination;
+    let mirror = clusters.mirror;
+    let source = clusters.source;
+    let destination = clusters.destination;
     let label = mirror.name.as_str();
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     check_rights(

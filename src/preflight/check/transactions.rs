@@ -16,7 +16,7 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use super::cause::RowCause;
 use super::report::CheckReport;
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::samples::holes_in;
 
 /// Only a source that grows in the first time is watched for the second time.
@@ -28,11 +28,15 @@ const READ_PARTITIONS: usize = 200;
 const PINGS: usize = 5;
 
 /// Warns of each partition that gets transactions faster than the destination can fill their holes.
-pub(super) async fn check(pair: &Pair<'_>, topics: &[Arc<str>], report: &mut CheckReport) {
-    let Some(Growth { mut ranges, time }) = watch_growth(pair, topics).await else {
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    topics: &[Arc<str>],
+    report: &mut CheckReport,
+) {
+    let Some(Growth { mut ranges, time }) = watch_growth(clusters, topics).await else {
         return;
     };
-    let Some(hole_time) = hole_time(pair).await else {
+    let Some(hole_time) = hole_time(clusters).await else {
         return;
     };
 
@@ -45,14 +49,14 @@ pub(super) async fn check(pair: &Pair<'_>, topics: &[Arc<str>], report: &mut Che
             return;
         }
 
-        if let Some(sample) = holes_in(pair.source, name.clone(), offsets).await
+        if let Some(sample) = holes_in(clusters.source, name.clone(), offsets).await
             && let Some(rates) = Rates::if_behind(sample.holes, time, hole_time)
         {
             let rates = rates.of_markers(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
             let found = RowCause::FastTransactions.at_topic(&name.topic, found);
-            let remedy = Rates::remedy(pair.mirror.fill.method, may_overlap(pair));
-            report.warn("transactions", &pair.mirror.name, found, remedy);
+            let remedy = Rates::remedy(clusters.mirror.fill.method, may_overlap(clusters));
+            report.warn("transactions", &clusters.mirror.name, found, remedy);
         }
     }
 }
@@ -64,8 +68,8 @@ struct Growth {
 }
 
 /// `None` if no partition grows.
-async fn watch_growth(pair: &Pair<'_>, topics: &[Arc<str>]) -> Option<Growth> {
-    let source = pair.source;
+async fn watch_growth(clusters: &MirrorClusters<'_>, topics: &[Arc<str>]) -> Option<Growth> {
+    let source = clusters.source;
     let read_ends = || {
         topic_ends(
             &source.cluster,
@@ -103,25 +107,25 @@ async fn watch_growth(pair: &Pair<'_>, topics: &[Arc<str>]) -> Option<Growth> {
     })
 }
 
-fn may_overlap(pair: &Pair<'_>) -> bool {
-    pair.mirror.append.acks == Acks::Leader
+fn may_overlap(clusters: &MirrorClusters<'_>) -> bool {
+    clusters.mirror.append.acks == Acks::Leader
 }
 
 /// The time to fill one hole: two requests to the leader. Unless they overlap with the replication,
 /// each waits for a round trip of the followers, which the slowest broker stands for.
-async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
-    let brokers = &pair.destination.brokers;
+async fn hole_time(clusters: &MirrorClusters<'_>) -> Option<Duration> {
+    let brokers = &clusters.destination.brokers;
     let mut slowest = Duration::ZERO;
     for (_, broker) in brokers {
         let mut fastest = Duration::MAX;
         for _ in 0..PINGS {
             let sent_at = Instant::now();
-            broker.ping(pair.destination.time_limit).await.ok()?;
+            broker.ping(clusters.destination.time_limit).await.ok()?;
             fastest = fastest.min(sent_at.elapsed());
         }
         slowest = slowest.max(fastest);
     }
 
-    let waits_for_followers = brokers.len() > 1 && !may_overlap(pair);
+    let waits_for_followers = brokers.len() > 1 && !may_overlap(clusters);
     Some((2 * slowest + HOLE_TIME) * if waits_for_followers { 2 } else { 1 })
 }

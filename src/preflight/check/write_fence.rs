@@ -6,12 +6,16 @@ use std::sync::Arc;
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{Pair, Remedy};
+use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "write fence";
 
 /// Adds a row if a topic has a fence.
-pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
     let fenced: Vec<&Arc<str>> = planned
         .iter()
         .filter(|(_, topic)| topic.has_write_fence)
@@ -21,8 +25,8 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         return;
     }
 
-    let mirror = &pair.mirror.name;
-    let destination = pair.destination;
+    let mirror = &clusters.mirror.name;
+    let destination = clusters.destination;
     let found = format!(
         "because of the write fence on {}, truemirror cannot check its Write permission on {}",
         destination.name(),

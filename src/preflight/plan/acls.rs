@@ -9,22 +9,22 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::topics::write_fence::is_denial;
 
 use super::rows::{Action, Row};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 
 const WHAT: &str = "acl";
 
 /// One row for each ACL to create or remove.
-pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
+pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
     // Without a filter `run` also leaves the ACLs alone that it copied before.
-    if pair.mirror.acls.filter.is_empty() {
+    if clusters.mirror.acls.filter.is_empty() {
         return Vec::new();
     }
 
-    let (source, destination) = tokio::join!(pair.source.acls(), pair.destination.acls());
-    let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
+    let (source, destination) = tokio::join!(clusters.source.acls(), clusters.destination.acls());
+    let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
     let changes = match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => changes(
-            pair,
+            clusters,
             pairing,
             &BySide {
                 source,
@@ -34,54 +34,54 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
         (Ok(None), _) => {
             return note(
                 Action::Leave,
-                &format!("{} has no authorizer", pair.source.name()),
+                &format!("{} has no authorizer", clusters.source.name()),
             );
         }
         (_, Ok(None)) => {
             return note(
                 Action::Leave,
-                &format!("{} has no authorizer", pair.destination.name()),
+                &format!("{} has no authorizer", clusters.destination.name()),
             );
         }
         (Err(error), _) => {
-            return vec![pair.unknown_at(pair.source, WHAT, &error)];
+            return vec![clusters.unknown_at(clusters.source, WHAT, &error)];
         }
         (_, Err(error)) => {
-            return vec![pair.unknown_at(pair.destination, WHAT, &error)];
+            return vec![clusters.unknown_at(clusters.destination, WHAT, &error)];
         }
     };
 
-    let row = |action| move |rule: &AclRule| pair.row(WHAT, rule.to_string(), action);
+    let row = |action| move |rule: &AclRule| clusters.row(WHAT, rule.to_string(), action);
     let created = changes.create.iter().map(row(Action::Create));
     let removed = changes.remove.iter().map(row(Action::Remove));
     created.chain(removed).collect()
 }
 
 fn changes(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
     rules: &BySide<BTreeSet<AclRule>>,
 ) -> AclChanges {
-    let mirror = pair.mirror.name.as_str().into();
-    let source_states = pair.upstream.model();
-    let returning = source_states.map(|states| states.acls_from(&pair.destination.cluster));
-    let claims = pair.states.acl_claims(&mirror);
+    let mirror = clusters.mirror.name.as_str().into();
+    let source_states = clusters.upstream.model();
+    let returning = source_states.map(|states| states.acls_from(&clusters.destination.cluster));
+    let claims = clusters.states.acl_claims(&mirror);
 
     let facts = AclFacts {
         acls: rules,
-        recorded: pair.states.copied_acls(&mirror),
+        recorded: clusters.states.copied_acls(&mirror),
         returning: returning.unwrap_or_default(),
         claims: &claims,
-        active_topics: pair
+        active_topics: clusters
             .states
-            .active_topics(&mirror, &pair.mirror.topics.filter.prefix),
+            .active_topics(&mirror, &clusters.mirror.topics.filter.prefix),
         paired: pairing.and_then(Pairing::acls),
     };
-    let mut changes = acl_step(facts, |rule| pair.mirror.acls.filter.matches(rule));
+    let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
 
     // Write fences are not copied, and an ACL that another mirror claims is not removed.
     if changes.create.iter().any(is_denial) {
-        changes.create = &changes.create - &pair.states.fence_rules(source_states);
+        changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }
     changes.remove.retain(|rule| !claims.has(rule));
     changes

@@ -23,7 +23,7 @@ use truemirror_takeover::Takeover;
 use super::moved_groups::MovedGroups;
 use super::rows::{Action, Row};
 use crate::survey::topics::{MirrorTopics, TopicPlan, count};
-use crate::survey::{self, Pair};
+use crate::survey::{self, MirrorClusters};
 
 const WHAT: &str = super::rows::EXISTING_TOPIC;
 
@@ -33,13 +33,13 @@ pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
     /// By topic. A topic with a reason of its own has no entry.
-    pub(crate) outcomes: BTreeMap<Arc<str>, Outcome>,
+    pub(crate) outcomes: BTreeMap<Arc<str>, TopicFate>,
 }
 
 /// What would happen to an existing topic, without its name, offsets and counts. `check` shows
 /// topics with the same outcome together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum TopicFate {
     /// The topic differs from its source, and the policy is `fail`.
     Differs,
     /// The policy removes records, as soon as there is no blocker.
@@ -64,7 +64,7 @@ pub(crate) enum Blocker {
     Other(Obstacle),
 }
 
-impl Outcome {
+impl TopicFate {
     /// `None` if the copy goes on, or fails for another reason than a difference.
     fn of(preview: &Result<Preview, Unknown>) -> Option<Self> {
         match preview {
@@ -113,13 +113,13 @@ pub(crate) struct Restarts {
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition
 /// that `run` truncates.
-pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
-    let settings = Settings::of(pair.mirror, pair.destination.time_limit);
+pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Existing {
+    let settings = Settings::of(clusters.mirror, clusters.destination.time_limit);
     let mirror = &settings.mirror;
     let states = |name: &Arc<str>, partitions: i32| {
         let state = |index| {
             let key = MirrorPartition::new(mirror, name, index);
-            Some((index, pair.states.partition(&key)?))
+            Some((index, clusters.states.partition(&key)?))
         };
         (0..partitions).filter_map(state).collect::<Vec<_>>()
     };
@@ -140,31 +140,31 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     }
 
     // Without the state topic of the source, whole logs are compared.
-    let there = survey::state::read(&pair.config.state, pair.source).await;
+    let there = survey::state::read(&clusters.config.state, clusters.source).await;
     let earlier = Earlier {
         mirror,
-        here: pair.states,
+        here: clusters.states,
         there: there
             .as_ref()
             .ok()
-            .zip(pair.destination.listing.cluster_id.as_ref()),
+            .zip(clusters.destination.listing.cluster_id.as_ref()),
     };
 
-    let destination = &pair.destination.cluster;
-    let table = &pair.config.destination;
+    let destination = &clusters.destination.cluster;
+    let table = &clusters.config.destination;
     let takeover = table.takeover.as_ref();
     let takeover =
         takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
 
-    let pairing = Box::pin(survey::topics::pairing(pair)).await;
+    let pairing = Box::pin(survey::topics::pairing(clusters)).await;
     let paired = pairing.as_ref().map(|pairing| (pairing, pairing.plan()));
 
     let mut rows = Vec::new();
     let mut restarts = Restarts::default();
     let mut outcomes = BTreeMap::new();
     for name in existing {
-        let at_source = pair.source.listing.topics.get(name);
-        let at_destination = pair.destination.listing.topics.get(name);
+        let at_source = clusters.source.listing.topics.get(name);
+        let at_destination = clusters.destination.listing.topics.get(name);
         let Some((at_source, at_destination)) = at_source.zip(at_destination) else {
             continue;
         };
@@ -177,7 +177,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
         let subject = Subject {
             settings: &settings,
             clusters: BySide {
-                source: &pair.source.cluster,
+                source: &clusters.source.cluster,
                 destination,
             },
             name,
@@ -195,7 +195,7 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
             source_began_at: &earlier.source_began_at(name, ids, partitions),
             compaction: &earlier.compaction_notes(name, ids),
             has_write_fence: earlier.has_write_fence(name),
-            restored_configs: &pair
+            restored_configs: &clusters
                 .states
                 .topic(mirror, name)
                 .unwrap_or_default()
@@ -209,11 +209,11 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 Err(unknown) => preview = Err(unknown),
             }
         }
-        if let Some(outcome) = Outcome::of(&preview) {
+        if let Some(outcome) = TopicFate::of(&preview) {
             outcomes.insert(Arc::clone(name), outcome);
         }
 
-        let row = |action, message: String| pair.row(WHAT, &**name, action).remark(message);
+        let row = |action, message: String| clusters.row(WHAT, &**name, action).remark(message);
         match preview {
             Ok(Preview::Continues(message)) => {
                 rows.push(row(Action::Continue, message));
@@ -223,8 +223,11 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 rows.push(row(Action::Refused, message))
             }
             Ok(Preview::Removes(removal)) => {
-                rows.extend(removal_rows(pair, name, &removal, &mut restarts));
-                restarts.moved_groups.add(pair, &subject, &removal).await;
+                rows.extend(removal_rows(clusters, name, &removal, &mut restarts));
+                restarts
+                    .moved_groups
+                    .add(clusters, &subject, &removal)
+                    .await;
             }
             Err(unknown) => rows.push(row(Action::Unknown, unknown.to_string())),
         }
@@ -284,7 +287,7 @@ async fn missing_permit(
 
 /// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.
 fn removal_rows(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     name: &str,
     removal: &Removal,
     restarts: &mut Restarts,
@@ -296,13 +299,13 @@ fn removal_rows(
         obstacles,
         ..
     } = removal;
-    let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
+    let row = |action, message: String| clusters.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };
     let records = format!("{at_most}{} records", amount.records);
-    let source = pair.source.name();
-    let destination = pair.destination.name();
+    let source = clusters.source.name();
+    let destination = clusters.destination.name();
     let count = amount.only_at_destination;
-    let fate = match (count, pair.mirror.policy.rescue) {
+    let fate = match (count, clusters.mirror.policy.rescue) {
         (0, _) => format!("no records exist only on {destination}"),
         (_, true) => format!(
             "{count} records exist only on {destination}, and will be saved to a rescue topic first"
@@ -314,7 +317,7 @@ fn removal_rows(
 
     // After a failover, a pair is expected to have such records. Their number explains the repair
     // better than the content of the first one.
-    let reason = if count > 0 && pair.config.other_site.is_some() {
+    let reason = if count > 0 && clusters.config.other_site.is_some() {
         format!("it has diverged from the topic on {source}")
     } else {
         reason.clone()
@@ -323,7 +326,7 @@ fn removal_rows(
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles
             .iter()
-            .map(|obstacle| pair.explain(obstacle))
+            .map(|obstacle| clusters.explain(obstacle))
             .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(

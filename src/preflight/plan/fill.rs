@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::rows::{Action, Row};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::cost::estimate;
 use crate::survey::topics::{MirrorTopics, to_be_copied};
 
@@ -14,11 +14,11 @@ const WHAT: &str = "fill";
 /// `deleted` has the topics that `run` deletes and copies again. Only a refusal counts in the
 /// summary of the plan: a fill is part of the copy.
 pub(super) async fn rows(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     topics: &MirrorTopics,
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<Row> {
-    let costs = estimate(pair, &to_be_copied(topics), deleted).await;
+    let costs = estimate(clusters, &to_be_copied(topics), deleted).await;
 
     let mut rows = Vec::new();
     for cost in costs.topics.iter().filter(|cost| cost.is_notable()) {
@@ -26,7 +26,7 @@ pub(super) async fn rows(
             Some(remedy) => (Action::Refused, format!("{}; {remedy}", cost.found)),
             None => (Action::Continue, cost.found.clone()),
         };
-        rows.push(pair.row(WHAT, &*cost.topic, action).remark(remark));
+        rows.push(clusters.row(WHAT, &*cost.topic, action).remark(remark));
     }
 
     if let Some(total) = costs.total {
@@ -34,11 +34,11 @@ pub(super) async fn rows(
             Some(advice) => format!("{}; {advice}", total.found),
             None => total.found,
         };
-        rows.push(pair.note(WHAT, Action::Continue, remark));
+        rows.push(clusters.note(WHAT, Action::Continue, remark));
     }
 
     if let Some(error) = costs.unreadable {
-        rows.push(pair.note(WHAT, Action::Continue, error.to_string()));
+        rows.push(clusters.note(WHAT, Action::Continue, error.to_string()));
     }
     rows
 }

@@ -30,9 +30,9 @@ pub use self::rows::{Action, Plan, Row};
 pub use self::text::Detail;
 use super::mirrors::{UnknownMirror, selected};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, Pair, SurveyError, connect};
+use super::survey::{self, Connected, MirrorClusters, SurveyError, connect};
 
-impl Pair<'_> {
+impl MirrorClusters<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
         Row::new(&self.mirror.name, what, name, action)
     }
@@ -86,7 +86,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
         match connect(Endpoint::source(config, mirror)).await {
             Ok(source) => {
                 let upstream = survey::state::of_source(&config.state, &source).await;
-                let pair = Pair {
+                let clusters = MirrorClusters {
                     config,
                     mirror,
                     source: &source,
@@ -94,7 +94,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
                     states: &states,
                     upstream: &upstream,
                 };
-                plan.rows.extend(mirror_rows(&pair, &mut taken).await);
+                plan.rows.extend(mirror_rows(&clusters, &mut taken).await);
                 source.cluster.close().await;
             }
             Err(error) => {
@@ -109,56 +109,61 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
 }
 
 /// The rows of one mirror. `taken` maps topics to the earlier mirrors that would begin with them.
-async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) -> Vec<Row> {
-    if let Some(refused) = wrong_source_row(pair) {
+async fn mirror_rows(
+    clusters: &MirrorClusters<'_>,
+    taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+) -> Vec<Row> {
+    if let Some(refused) = wrong_source_row(clusters) {
         return vec![refused];
     }
 
-    let pairing = Box::pin(survey::topics::pairing(pair)).await;
+    let pairing = Box::pin(survey::topics::pairing(clusters)).await;
     let pairing = pairing.as_ref();
-    let topics = plan_topics(pair, pairing, taken).await;
-    let mut rows = topics::rows(pair, &topics);
-    rows.extend(unselected::rows(pair));
-    let existing = existing::plan(pair, &topics).await;
+    let topics = plan_topics(clusters, pairing, taken).await;
+    let mut rows = topics::rows(clusters, &topics);
+    rows.extend(unselected::rows(clusters));
+    let existing = existing::plan(clusters, &topics).await;
     rows.extend(existing.rows);
-    rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
+    rows.extend(fill::rows(clusters, &topics, &existing.restarts.deleted).await);
 
-    rows.extend(read_only::rows(pair, &topics).await);
-    rows.extend(groups::rows(pair, &topics, existing.restarts).await);
+    rows.extend(read_only::rows(clusters, &topics).await);
+    rows.extend(groups::rows(clusters, &topics, existing.restarts).await);
 
     let active = topics::count_active(&topics);
     // If all topics are stopped, the mirror has failed over.
     if active > 0 {
-        rows.extend(acls::rows(pair, pairing).await);
-        if pair.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
-            rows.extend(quotas::rows(pair).await);
+        rows.extend(acls::rows(clusters, pairing).await);
+        if clusters.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
+            rows.extend(quotas::rows(clusters).await);
         }
     }
 
-    rows.extend(users::rows(pair).await);
+    rows.extend(users::rows(clusters).await);
     rows
 }
 
 /// A row if the source is the wrong cluster: the mirror does nothing then.
-pub(super) fn wrong_source_row(pair: &Pair<'_>) -> Option<Row> {
-    let source_id = pair.source.listing.cluster_id.as_ref()?;
+pub(super) fn wrong_source_row(clusters: &MirrorClusters<'_>) -> Option<Row> {
+    let source_id = clusters.source.listing.cluster_id.as_ref()?;
     let refused = |message: String| {
-        let row = pair.row(rows::SOURCE, source_id.to_string(), Action::Refused);
+        let row = clusters.row(rows::SOURCE, source_id.to_string(), Action::Refused);
         Some(row.remark(message))
     };
 
-    if pair.destination.listing.cluster_id.as_ref() == Some(source_id) {
+    if clusters.destination.listing.cluster_id.as_ref() == Some(source_id) {
         return refused(format!(
             "{source} and {destination} are the same cluster: correct bootstrap_servers \
              of one of them",
-            source = pair.source.name(),
-            destination = pair.destination.name()
+            source = clusters.source.name(),
+            destination = clusters.destination.name()
         ));
     }
 
-    let begun = pair.states.mirror(&pair.mirror.name.as_str().into());
+    let begun = clusters
+        .states
+        .mirror(&clusters.mirror.name.as_str().into());
     let begun_with = begun.map(|begun| begun.source_cluster_id);
     let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
-    let configured = pair.mirror.source.cluster_id.as_deref();
+    let configured = clusters.mirror.source.cluster_id.as_deref();
     another_source(source_id, configured, begun_with).and_then(refused)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::types::TopicPartition;
 use truemirror_removal::{ClusterCommits, Extent, Removal, Subject, Unknown};
 
-use crate::survey::{Connected, Pair};
+use crate::survey::{Connected, MirrorClusters};
 
 /// The groups that the repairs of one mirror move.
 #[derive(Debug, Default)]
@@ -24,9 +24,14 @@ pub(crate) struct MovedGroups {
 
 impl MovedGroups {
     /// Adds the groups of one repair.
-    pub(super) async fn add(&mut self, pair: &Pair<'_>, subject: &Subject<'_>, removal: &Removal) {
+    pub(super) async fn add(
+        &mut self,
+        clusters: &MirrorClusters<'_>,
+        subject: &Subject<'_>,
+        removal: &Removal,
+    ) {
         if self.unknown.is_none() {
-            self.unknown = self.find(pair, subject, removal).await.err();
+            self.unknown = self.find(clusters, subject, removal).await.err();
         }
     }
 
@@ -38,7 +43,7 @@ impl MovedGroups {
 
     async fn find(
         &mut self,
-        pair: &Pair<'_>,
+        clusters: &MirrorClusters<'_>,
         subject: &Subject<'_>,
         removal: &Removal,
     ) -> Result<(), Unknown> {
@@ -46,15 +51,15 @@ impl MovedGroups {
             [] => Extent::Topic,
             cuts => Extent::Ends(cuts),
         };
-        let at_destination = read_once(&mut self.at_destination, pair.destination).await?;
+        let at_destination = read_once(&mut self.at_destination, clusters.destination).await?;
         let moves = subject.group_moves(extent, at_destination).await?;
 
-        let settings = &pair.mirror.groups;
+        let settings = &clusters.mirror.groups;
         let topic = subject.name;
         for (group, offsets) in moves.positions {
             let mut at_source = None;
             if settings.sync && settings.filter.matches(&group) {
-                at_source = Some(read_once(&mut self.at_source, pair.source).await?);
+                at_source = Some(read_once(&mut self.at_source, clusters.source).await?);
             }
 
             let places = offsets.into_iter().map(|(partition, offset)| {
@@ -65,7 +70,7 @@ impl MovedGroups {
                     Some(copied) => format!(
                         "offset {copied} of {name} (its committed offset on {}; currently \
                          {committed})",
-                        pair.source.name()
+                        clusters.source.name()
                     ),
                     None => format!("offset {offset} of {name} (currently {committed})"),
                 }

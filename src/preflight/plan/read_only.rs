@@ -15,14 +15,16 @@ use truemirror_kafka::cluster::tools::Tools;
 
 use super::rows::{Action, Row};
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{Pair, SurveyError};
+use crate::survey::{MirrorClusters, SurveyError};
 
 const WHAT: &str = "read-only acl";
 
 /// One row for each topic that has our ACL, or would get it.
-pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
-    let denies = pair.mirror.read_only == ReadOnlyPolicy::Acl;
-    let known = pair.states.topics(&pair.mirror.name.as_str().into());
+pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Vec<Row> {
+    let denies = clusters.mirror.read_only == ReadOnlyPolicy::Acl;
+    let known = clusters
+        .states
+        .topics(&clusters.mirror.name.as_str().into());
     let recorded: BTreeMap<Arc<str>, TopicValue> = known
         .into_iter()
         .filter(|(_, topic)| topic.write_denied)
@@ -31,23 +33,23 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         return Vec::new();
     }
 
-    let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
-    let rules = match pair.destination.acls().await {
+    let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
+    let rules = match clusters.destination.acls().await {
         Ok(Some(rules)) => rules,
         Ok(None) => {
             let message = format!(
                 "{} has no authorizer: truemirror cannot deny Write",
-                pair.destination.name()
+                clusters.destination.name()
             );
             return note(Action::Refused, &message);
         }
         Err(error) => {
-            return vec![pair.unknown_at(pair.destination, WHAT, &error)];
+            return vec![clusters.unknown_at(clusters.destination, WHAT, &error)];
         }
     };
 
-    let mirror = pair.mirror.name.as_str();
-    let tools = &pair.destination.tools;
+    let mirror = clusters.mirror.name.as_str();
+    let tools = &clusters.destination.tools;
     let mut rows: Vec<Row> = recorded
         .iter()
         .map(|(name, topic)| {
@@ -65,7 +67,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         return rows;
     }
 
-    match proof_of_no_super_user(pair).await {
+    match proof_of_no_super_user(clusters).await {
         Ok(None) => {
             let acls = Acls::new(&rules);
             for (name, topic) in unrecorded {
@@ -81,20 +83,22 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
             let message = format!(
                 "truemirror's principal is not a superuser on {} ({message}): truemirror does not \
                  deny Write",
-                pair.destination.name()
+                clusters.destination.name()
             );
             rows.extend(note(Action::Refused, &message));
         }
         Err(error) => {
-            rows.push(pair.unknown_at(pair.destination, WHAT, &error));
+            rows.push(clusters.unknown_at(clusters.destination, WHAT, &error));
         }
     }
     rows
 }
 
 /// The proof that our principal is not a super user, as far as it is visible without a test ACL.
-async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, SurveyError> {
-    let destination = pair.destination;
+async fn proof_of_no_super_user(
+    clusters: &MirrorClusters<'_>,
+) -> Result<Option<String>, SurveyError> {
+    let destination = clusters.destination;
     let group = probe_group(rand::random());
     let proof = no_super_user(&destination.any().await?, &group, destination.time_limit).await;
     proof.map_err(|error| destination.refused(&error, "Describe"))

@@ -13,7 +13,7 @@ use truemirror_domain::topics::desired::{
 };
 
 use super::rows::{Action, Row, TOPIC};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 
 /// True if any topic is not stopped.
@@ -33,19 +33,19 @@ pub(super) fn count_active(topics: &MirrorTopics) -> usize {
 }
 
 /// The rows of all topics.
-pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
-    let mirror = pair.mirror.name.as_str();
+pub(super) fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Vec<Row> {
+    let mirror = clusters.mirror.name.as_str();
     if topics.is_empty() {
-        let source = pair.source.name();
-        let message = if pair.states.finished(&mirror.into()).is_empty() {
+        let source = clusters.source.name();
+        let message = if clusters.states.finished(&mirror.into()).is_empty() {
             format!("no topic on {source} matches mirror.topics.include")
         } else {
             format!("truemirror finish has ended mirroring for all selected topics on {source}")
         };
-        return vec![pair.row(TOPIC, "", Action::Leave).remark(message)];
+        return vec![clusters.row(TOPIC, "", Action::Leave).remark(message)];
     }
 
-    let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
+    let exclude = |key: &str| clusters.mirror.topics.config_exclude.matches(key);
     let topics = topics.iter();
     topics
         .flat_map(|(name, topic)| topic_rows(mirror, name, topic, &exclude))

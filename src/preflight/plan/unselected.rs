@@ -5,13 +5,13 @@ use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;
 
 use super::rows::{Action, Row, TOPIC};
-use crate::survey::Pair;
+use crate::survey::MirrorClusters;
 
 /// A row for each of these topics.
-pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
-    let mirror = pair.mirror.name.as_str();
-    let selection = &pair.mirror.topics;
-    let mut topics = pair.states.topics(&mirror.into());
+pub(crate) fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
+    let mirror = clusters.mirror.name.as_str();
+    let selection = &clusters.mirror.topics;
+    let mut topics = clusters.states.topics(&mirror.into());
     topics.retain(|name, topic| {
         topic.desired != DesiredState::Stopped && !selection.filter.matches(name)
     });
@@ -31,7 +31,7 @@ pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
 
     let row = |name: &str| {
         let message = format!("mirror.topics does not select this mirrored topic: {message}");
-        pair.row(TOPIC, name, action).remark(message)
+        clusters.row(TOPIC, name, action).remark(message)
     };
     topics.keys().map(|name| row(name)).collect()
 }

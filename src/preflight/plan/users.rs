@@ -10,7 +10,7 @@ use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::network::connection::RequestError;
 
 use super::rows::{Action, Row};
-use crate::survey::{Connected, Pair, SurveyError};
+use crate::survey::{Connected, MirrorClusters, SurveyError};
 
 const WHAT: &str = "SCRAM user";
 
@@ -18,20 +18,23 @@ const WHAT: &str = "SCRAM user";
 type Users = BTreeMap<Arc<str>, Vec<&'static str>>;
 
 /// One row for each missing user, or a row with the reason why they are unknown.
-pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
-    let (source, destination) = tokio::join!(read_users(pair.source), read_users(pair.destination));
+pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
+    let (source, destination) = tokio::join!(
+        read_users(clusters.source),
+        read_users(clusters.destination)
+    );
     let unknown = |cluster: &Connected, error: &SurveyError| {
         let message = format!("not compared: {}: {error}", cluster.name());
-        vec![pair.note(WHAT, Action::Leave, message)]
+        vec![clusters.note(WHAT, Action::Leave, message)]
     };
 
     match (source, destination) {
         (Ok(source), Ok(destination)) => {
-            let tools = &pair.destination.tools;
-            missing_users(&pair.mirror.name, &source, &destination, tools)
+            let tools = &clusters.destination.tools;
+            missing_users(&clusters.mirror.name, &source, &destination, tools)
         }
-        (Err(error), _) => unknown(pair.source, &error),
-        (_, Err(error)) => unknown(pair.destination, &error),
+        (Err(error), _) => unknown(clusters.source, &error),
+        (_, Err(error)) => unknown(clusters.destination, &error),
     }
 }
 

@@ -22,7 +22,7 @@ use truemirror_takeover::TAKEOVER_PARTITIONS;
 use truemirror_terminal::output::{abridged, counted};
 
 use super::stretches::{self, Part, TopicStretches, number};
-use super::{Pair, SurveyError};
+use super::{MirrorClusters, SurveyError};
 
 /// Less time is not worth a line.
 const NOTABLE: Duration = Duration::from_secs(1);
@@ -66,24 +66,28 @@ pub struct Costs {
 
 /// Estimates the rest of the copy of `topics`. The copies of `deleted` topics begin again.
 #[boxed]
-pub async fn estimate(pair: &Pair<'_>, topics: &[Arc<str>], deleted: &BTreeSet<Arc<str>>) -> Costs {
-    let stretches = Box::pin(stretches::read(pair, topics, deleted)).await;
+pub async fn estimate(
+    clusters: &MirrorClusters<'_>,
+    topics: &[Arc<str>],
+    deleted: &BTreeSet<Arc<str>>,
+) -> Costs {
+    let stretches = Box::pin(stretches::read(clusters, topics, deleted)).await;
 
-    let destination = pair.destination;
+    let destination = clusters.destination;
     let brokers: Vec<BrokerId> = destination.brokers.iter().map(|(id, _)| *id).collect();
     let cleaner_obstacle = if needs_cleaner(&stretches.topics) {
         broker_obstacle(&destination.cluster, &brokers, destination.time_limit).await
     } else {
         Ok(None)
     };
-    let excluded = excluded_key(|key| pair.mirror.topics.config_exclude.matches(key));
+    let excluded = excluded_key(|key| clusters.mirror.topics.config_exclude.matches(key));
 
     let nodes = destination.listing.brokers.values();
     let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
-    let memory_bytes = pair.config.limits.memory_bytes / pair.config.mirrors.len().max(1);
+    let memory_bytes = clusters.config.limits.memory_bytes / clusters.config.mirrors.len().max(1);
     let setup = Setup {
-        fill: pair.mirror.fill,
-        has_takeover_table: pair.config.destination.takeover.is_some(),
+        fill: clusters.mirror.fill,
+        has_takeover_table: clusters.config.destination.takeover.is_some(),
         hosts: number(hosts.len()).max(1),
         served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
         cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),

@@ -194,7 +194,7 @@ impl Connected {
 }
 
 /// Both clusters of a mirror.
-pub struct Pair<'p> {
+pub struct MirrorClusters<'p> {
     pub config: &'p Config,
     pub mirror: &'p Mirror,
     pub source: &'p Connected,
@@ -205,7 +205,7 @@ pub struct Pair<'p> {
     pub upstream: &'p Upstream,
 }
 
-impl Pair<'_> {
+impl MirrorClusters<'_> {
     pub(crate) fn selector(&self) -> TopicSelector {
         TopicSelector::new(&self.mirror.name, &self.mirror.topics.filter)
             .with_states(self.states)

@@ -23,7 +23,7 @@ use truemirror_verify::{Ends, VerifyOptions, read_ends};
 
 use super::samples::{self, Uncopied};
 use super::topics::{configs, with_tiered_copies};
-use super::{Connected, Pair, SurveyError};
+use super::{Connected, MirrorClusters, SurveyError};
 
 /// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a
 /// second.
@@ -73,21 +73,21 @@ type EndsOf = HashMap<TopicPartition, Result<Ends, EndsError>>;
 /// Reads the ends of all partitions of `topics`, and samples of their records. The copies of
 /// `deleted` topics begin again.
 pub(super) async fn read(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
 ) -> Stretches {
-    let originals = partitions(pair.source, topics);
-    let mut copied = partitions(pair.destination, topics);
+    let originals = partitions(clusters.source, topics);
+    let mut copied = partitions(clusters.destination, topics);
     copied.retain(|name| !deleted.contains(&name.topic));
 
     let options = VerifyOptions {
-        request_timeout: pair.source.time_limit,
+        request_timeout: clusters.source.time_limit,
         patience: Duration::ZERO,
         ..VerifyOptions::default()
     };
-    let sources = read_ends(&pair.source.cluster, &originals, &options).await;
-    let copies = read_ends(&pair.destination.cluster, &copied, &options).await;
+    let sources = read_ends(&clusters.source.cluster, &originals, &options).await;
+    let copies = read_ends(&clusters.destination.cluster, &copied, &options).await;
 
     let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
     let mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>> = BTreeMap::new();
@@ -100,7 +100,7 @@ pub(super) async fn read(
 
         if end < source.log_start {
             let of_topic = parts.entry(Arc::clone(&name.topic)).or_default();
-            of_topic.push(up_to_log_start(pair, name, source, end));
+            of_topic.push(up_to_log_start(clusters, name, source, end));
         }
 
         let range = end.max(source.log_start)..source.last_stable;
@@ -110,9 +110,9 @@ pub(super) async fn read(
         }
     }
 
-    let uncopied = to_be_sampled(pair.source, ranges).await;
-    let samples = samples::read(pair.source, &uncopied).await;
-    let behind = behind_horizons(pair.source, &uncopied, &samples).await;
+    let uncopied = to_be_sampled(clusters.source, ranges).await;
+    let samples = samples::read(clusters.source, &uncopied).await;
+    let behind = behind_horizons(clusters.source, &uncopied, &samples).await;
 
     let mut unsampled = Vec::new();
     for remainder in uncopied {
@@ -126,7 +126,7 @@ pub(super) async fn read(
 
         let is_deleted = deleted.contains(&remainder.topic);
         let holes = remainder.ranges.iter().map(|(partition, range)| {
-            let state = recorded_state(pair, &remainder.topic, *partition);
+            let state = recorded_state(clusters, &remainder.topic, *partition);
             let is_new =
                 is_deleted || state.is_none_or(|state| state == PartitionState::LogTruncation);
             Part {
@@ -145,12 +145,12 @@ pub(super) async fn read(
     let default_replicas = if parts.is_empty() {
         1
     } else {
-        replicas_of_new_topics(pair).await
+        replicas_of_new_topics(clusters).await
     };
-    let tiered = with_tiered_copies(pair, &Vec::from_iter(parts.keys().cloned())).await;
+    let tiered = with_tiered_copies(clusters, &Vec::from_iter(parts.keys().cloned())).await;
     let topics = parts.into_iter().map(|(topic, parts)| {
-        let source = pair.source.listing.topics.get(&topic);
-        let copy = pair.destination.listing.topics.get(&topic);
+        let source = clusters.source.listing.topics.get(&topic);
+        let copy = clusters.destination.listing.topics.get(&topic);
         let first = copy.and_then(|copy| copy.partitions.values().next());
         TopicStretches {
             is_tiered: tiered.contains(&topic),
@@ -163,14 +163,19 @@ pub(super) async fn read(
     });
     Stretches {
         topics: topics.collect(),
-        unreadable: unreadable(pair, &sources, &copies),
+        unreadable: unreadable(clusters, &sources, &copies),
         unsampled,
     }
 }
 
 /// The prefix or the gap between the end of a copy and the log start of its source.
-fn up_to_log_start(pair: &Pair<'_>, name: &TopicPartition, source: &Ends, copy_end: i64) -> Part {
-    let state = recorded_state(pair, &name.topic, name.partition);
+fn up_to_log_start(
+    clusters: &MirrorClusters<'_>,
+    name: &TopicPartition,
+    source: &Ends,
+    copy_end: i64,
+) -> Part {
+    let state = recorded_state(clusters, &name.topic, name.partition);
     let is_first_copy = copy_end == 0 || state == Some(PartitionState::LogTruncation);
     let kind = if is_first_copy {
         Kind::Prefix
@@ -243,9 +248,13 @@ fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition>
 }
 
 /// The state of a partition in the state topic. For a FAILED partition, the state of its retry.
-fn recorded_state(pair: &Pair<'_>, topic: &Arc<str>, partition: i32) -> Option<PartitionState> {
-    let key = MirrorPartition::new(&pair.mirror.name.as_str().into(), topic, partition);
-    let value = pair.states.partition(&key)?;
+fn recorded_state(
+    clusters: &MirrorClusters<'_>,
+    topic: &Arc<str>,
+    partition: i32,
+) -> Option<PartitionState> {
+    let key = MirrorPartition::new(&clusters.mirror.name.as_str().into(), topic, partition);
+    let value = clusters.states.partition(&key)?;
     Some(match value.state {
         PartitionState::Failed => value.previous_state.retried_as(),
         state => state,
@@ -292,12 +301,12 @@ pub(super) fn number(count: usize) -> u32 {
 }
 
 /// If the brokers do not show their default, it is taken to be the usual 3.
-async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
-    if let Ok(configured) = u32::try_from(pair.mirror.topics.replication_factor) {
+async fn replicas_of_new_topics(clusters: &MirrorClusters<'_>) -> u32 {
+    if let Ok(configured) = u32::try_from(clusters.mirror.topics.replication_factor) {
         return configured;
     }
 
-    let destination = pair.destination;
+    let destination = clusters.destination;
     if let Some((broker, connection)) = destination.brokers.first()
         && let Ok(configs) =
             describe_broker_configs(connection, *broker, destination.time_limit).await
@@ -309,9 +318,13 @@ async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
     number(destination.listing.brokers.len()).clamp(1, 3)
 }
 
-fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<SurveyError> {
+fn unreadable(
+    clusters: &MirrorClusters<'_>,
+    sources: &EndsOf,
+    copies: &EndsOf,
+) -> Option<SurveyError> {
     let mut silent = BTreeMap::new();
-    for (ends, connected) in [(copies, pair.destination), (sources, pair.source)] {
+    for (ends, connected) in [(copies, clusters.destination), (sources, clusters.source)] {
         for (name, result) in ends {
             if let Err(error) = result {
                 silent.insert(name, (error, &connected.tools));

@@ -30,7 +30,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, Pair, Remedy, SurveyError};
+use super::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -124,20 +124,20 @@ pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
 
 /// Plans every topic that the mirror selects.
 pub(crate) async fn plan_topics(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
     let mut topics = MirrorTopics::new();
     let mut requested: BTreeMap<Arc<str>, i32> = BTreeMap::new();
-    for (name, metadata) in pair.selected() {
+    for (name, metadata) in clusters.selected() {
         if metadata.error.is_none() && !metadata.partitions.is_empty() {
             requested.insert(Arc::clone(name), count(metadata));
         } else {
             // `run` skips the topic while the source reports the error.
             let message = format!(
                 "{} reports {} for the topic",
-                pair.source.name(),
+                clusters.source.name(),
                 metadata.error
             );
             let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
@@ -147,35 +147,41 @@ pub(crate) async fn plan_topics(
     }
 
     let names: Vec<Arc<str>> = requested.keys().cloned().collect();
-    let (source, destination) = configs_of_both(pair, &names).await;
+    let (source, destination) = configs_of_both(clusters, &names).await;
 
-    pair.states
-        .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
-    let other_prefix = pair.states.other_prefix(
-        &pair.mirror.name.as_str().into(),
-        &pair.mirror.topics.filter.prefix,
-        &pair.source.listing,
+    clusters
+        .states
+        .show_late_starts(&clusters.source.cluster, &clusters.destination.cluster);
+    let other_prefix = clusters.states.other_prefix(
+        &clusters.mirror.name.as_str().into(),
+        &clusters.mirror.topics.filter.prefix,
+        &clusters.source.listing,
     );
-    let mirror: Arc<str> = pair.mirror.name.as_str().into();
-    let together =
-        |first: &str, second: &str| pair.mirror.topics.filter.selects_together(first, second);
+    let mirror: Arc<str> = clusters.mirror.name.as_str().into();
+    let together = |first: &str, second: &str| {
+        clusters
+            .mirror
+            .topics
+            .filter
+            .selects_together(first, second)
+    };
     let mut missing = Vec::new();
     let acts = pairing
         .map(|pairing| pairing.plan().topics)
         .unwrap_or_default();
-    let there = pair
+    let there = clusters
         .upstream
         .model()
-        .zip(pair.destination.listing.cluster_id.as_ref());
+        .zip(clusters.destination.listing.cluster_id.as_ref());
 
     for (name, partitions) in requested {
-        let here = pair.destination.listing.topics.get(&name);
-        let known = pair.states.topic(&mirror, &name);
+        let here = clusters.destination.listing.topics.get(&name);
+        let known = clusters.states.topic(&mirror, &name);
         let mut claims = TopicClaims {
             copy: Seen::found(here.map(|here| here.topic_id)),
             reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
-            on_divergence: Some(pair.mirror.policy.on_divergence),
-            ..pair.states.topic_claims(&mirror, &name)
+            on_divergence: Some(clusters.mirror.policy.on_divergence),
+            ..clusters.states.topic_claims(&mirror, &name)
         };
         // An earlier mirror of this run would record a new topic first.
         if let (None, Some(earlier)) = (&known, taken.get(&name)) {
@@ -210,14 +216,22 @@ pub(crate) async fn plan_topics(
             })
         } else if here.is_none()
             && pairing.is_none()
-            && pair.states.holds_back(&mirror, &name, together)
+            && clusters.states.defers(&mirror, &name, together)
         {
             Some(TopicPlan::Leave(DesiredState::Stopped))
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;
-            existing(pair, &name, partitions, here, &source, &destination, known)
-                .unwrap_or_else(Some)
+            existing(
+                clusters,
+                &name,
+                partitions,
+                here,
+                &source,
+                &destination,
+                known,
+            )
+            .unwrap_or_else(Some)
         };
 
         match plan {
@@ -232,7 +246,7 @@ pub(crate) async fn plan_topics(
         .map(|(name, partitions)| {
             let source = &source;
             async move {
-                let plan = create(pair, &name, partitions, source).await;
+                let plan = create(clusters, &name, partitions, source).await;
                 (name, Topic::new(partitions, plan))
             }
         })
@@ -241,10 +255,10 @@ pub(crate) async fn plan_topics(
 
     let earlier = Earlier {
         mirror: &mirror,
-        here: pair.states,
+        here: clusters.states,
         there,
     };
-    let storage = TieredStorage::of(&pair.destination.cluster);
+    let storage = TieredStorage::of(&clusters.destination.cluster);
     for (name, topic) in &mut topics {
         topic.has_write_fence = earlier.has_write_fence(name);
 
@@ -260,16 +274,19 @@ pub(crate) async fn plan_topics(
             _ => continue,
         };
         topic.tiering = storage
-            .missing_configs(source, copy, &pair.mirror.topics.config_exclude)
+            .missing_configs(source, copy, &clusters.mirror.topics.config_exclude)
             .await;
     }
     topics
 }
 
 /// The topics among `names` whose copies are tiered, or would be.
-pub(super) async fn with_tiered_copies(pair: &Pair<'_>, names: &[Arc<str>]) -> BTreeSet<Arc<str>> {
-    let (sources, mut copies) = configs_of_both(pair, names).await;
-    let storage = TieredStorage::of(&pair.destination.cluster);
+pub(super) async fn with_tiered_copies(
+    clusters: &MirrorClusters<'_>,
+    names: &[Arc<str>],
+) -> BTreeSet<Arc<str>> {
+    let (sources, mut copies) = configs_of_both(clusters, names).await;
+    let storage = TieredStorage::of(&clusters.destination.cluster);
 
     let mut tiered = BTreeSet::new();
     for (name, source) in sources {
@@ -283,7 +300,7 @@ pub(super) async fn with_tiered_copies(pair: &Pair<'_>, names: &[Arc<str>]) -> B
             .missing_configs(
                 &source.configs(&copy),
                 &in_force,
-                &pair.mirror.topics.config_exclude,
+                &clusters.mirror.topics.config_exclude,
             )
             .await;
         if is_tiered(&in_force) || is_tiered(&missing) {
@@ -295,19 +312,19 @@ pub(super) async fn with_tiered_copies(pair: &Pair<'_>, names: &[Arc<str>]) -> B
 
 /// The configs of `names` at the source, and those of their existing copies.
 async fn configs_of_both(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     names: &[Arc<str>],
 ) -> (Described<SourceTopic>, Described) {
-    let has_copy = |name: &&Arc<str>| pair.destination.listing.topics.contains_key(*name);
+    let has_copy = |name: &&Arc<str>| clusters.destination.listing.topics.contains_key(*name);
     let copied: Vec<Arc<str>> = names.iter().filter(has_copy).cloned().collect();
     let (source, destination) = tokio::join!(
-        configs(pair.source, names),
-        configs(pair.destination, &copied)
+        configs(clusters.source, names),
+        configs(clusters.destination, &copied)
     );
 
     let source = source.into_iter().map(|(name, configs)| {
-        let topic_id = pair.source.listing.topic_id(&name);
-        let restored = pair.upstream.restored(&name, topic_id);
+        let topic_id = clusters.source.listing.topic_id(&name);
+        let restored = clusters.upstream.restored(&name, topic_id);
         let topic = configs.map(|configs| SourceTopic::new(configs, &restored));
         (name, topic)
     });
@@ -315,21 +332,24 @@ async fn configs_of_both(
 }
 
 /// The pair of the mirror, with all facts for its plan.
-pub(crate) async fn pairing(pair: &Pair<'_>) -> Option<Pairing> {
-    let clusters = BySide {
-        source: &pair.source.cluster,
-        destination: &pair.destination.cluster,
+pub(crate) async fn pairing(clusters: &MirrorClusters<'_>) -> Option<Pairing> {
+    let clients = BySide {
+        source: &clusters.source.cluster,
+        destination: &clusters.destination.cluster,
     };
     let pairing = Pairing::of(
-        pair.config,
-        pair.mirror,
-        clusters,
-        pair.states,
-        pair.upstream,
+        clusters.config,
+        clusters.mirror,
+        clients,
+        clusters.states,
+        clusters.upstream,
     )?;
-    pairing.look_for_state_topic(&pair.source.listing).await;
+    pairing.look_for_state_topic(&clusters.source.listing).await;
 
-    let listings = pairing.list(Some(&pair.source.listing), Some(&pair.destination.listing));
+    let listings = pairing.list(
+        Some(&clusters.source.listing),
+        Some(&clusters.destination.listing),
+    );
     pairing.set_listings(listings.await);
     Some(pairing)
 }
@@ -385,7 +405,7 @@ fn described<'d, C>(
 
 /// The plan for an existing topic; `None` if the topic does not exist.
 fn existing(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     name: &str,
     partitions: i32,
     here: Option<&TopicMetadata>,
@@ -398,7 +418,7 @@ fn existing(
     {
         let message = format!(
             "{} reports {} for the topic",
-            pair.destination.name(),
+            clusters.destination.name(),
             here.error
         );
         return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
@@ -408,8 +428,8 @@ fn existing(
         (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
         (TopicAction::Create, _) | (_, None) => Ok(None),
         (TopicAction::Grow { .. } | TopicAction::Nothing, Some(here)) => {
-            let source = described(pair.source, name, source)?;
-            let destination = described(pair.destination, name, destination)?;
+            let source = described(clusters.source, name, source)?;
+            let destination = described(clusters.destination, name, destination)?;
             Ok(Some(TopicPlan::Keep {
                 partitions: count(here),
                 source: source.configs(destination),
@@ -422,32 +442,32 @@ fn existing(
 
 /// The plan for a missing topic. The destination validates the creation.
 async fn create(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     name: &Arc<str>,
     partitions: i32,
     source: &Described<SourceTopic>,
 ) -> TopicPlan {
-    let source = match described(pair.source, name, source) {
+    let source = match described(clusters.source, name, source) {
         Ok(configs) => configs.configs(&Configs::new()),
         Err(unknown) => return unknown,
     };
 
-    let connected = pair.destination;
+    let connected = clusters.destination;
     let connection = match connected.controller().await {
         Ok(connection) => connection,
         Err(error) => return TopicPlan::Unknown(error),
     };
 
-    let original = pair.source.listing.topics.get(name);
+    let original = clusters.source.listing.topics.get(name);
     let replication = Replication {
-        configured: pair.mirror.topics.replication_factor,
+        configured: clusters.mirror.topics.replication_factor,
         original: original.map_or(0, replication_factor_of),
         replaced: 0,
     };
     let replication_factor =
         choose_replication_factor(&connected.cluster, &connection, name, replication).await;
 
-    let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
+    let exclude = |key: &str| clusters.mirror.topics.config_exclude.matches(key);
     let policy = Policy {
         config_exclude: &exclude,
         replication_factor,

@@ -20,7 +20,7 @@ use truemirror_domain::types::TopicId;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
 
-use super::place::{Place, Route, Site};
+use super::place::{NamedCluster, Place, Route};
 
 /// Why the facts of a cluster are unknown. Each text has its remedy.
 #[derive(Debug, thiserror::Error)]
@@ -124,7 +124,7 @@ pub struct RescueTopic {
 pub struct Clusters<'c> {
     pub mirror: &'c Mirror,
     mirror_name: Arc<str>,
-    sites: BySide<Site>,
+    sites: BySide<NamedCluster>,
     listed: BySide<Listed>,
     states: BySide<ReadModel>,
     /// The plan of a mirror that has a pair.
@@ -168,7 +168,7 @@ impl<'c> Clusters<'c> {
         Ok(Some(Self {
             mirror,
             mirror_name,
-            sites: BySide::from_fn(|side| Site {
+            sites: BySide::from_fn(|side| NamedCluster {
                 name: names[side].as_str().into(),
                 cluster: listed[side].cluster.clone(),
             }),
@@ -178,7 +178,7 @@ impl<'c> Clusters<'c> {
         }))
     }
 
-    pub fn sites(&self) -> BySide<&Site> {
+    pub fn sites(&self) -> BySide<&NamedCluster> {
         self.sites.as_ref()
     }
 

@@ -23,7 +23,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
-use super::place::{PATIENCE, PAUSE, Place, Site};
+use super::place::{NamedCluster, PATIENCE, PAUSE, Place};
 
 /// No broker deletes an entry, and none refuses it for the clock of its host.
 const CONFIGS: [(&str, &str); 4] = [
@@ -156,7 +156,7 @@ impl Transaction<'_> {
         self.stored.entry.is_of(&rescue.topic, rescue.topic_id)
     }
 
-    pub(super) fn went_to(&self, site: &Site) -> bool {
+    pub(super) fn went_to(&self, site: &NamedCluster) -> bool {
         self.stored.cluster_id == site.cluster.cluster_id()
     }
 
@@ -175,12 +175,12 @@ impl Transaction<'_> {
 
 impl Journal {
     /// The journal topic of a cluster, if it has one.
-    pub(super) async fn find(site: &Site) -> Result<Option<Place>, ReplayError> {
+    pub(super) async fn find(site: &NamedCluster) -> Result<Option<Place>, ReplayError> {
         site.describe(JOURNAL_TOPIC).await
     }
 
     /// The journal topic of a cluster, which is created if it is missing.
-    pub(super) async fn create(site: &Site, replicas: i16) -> Result<Place, ReplayError> {
+    pub(super) async fn create(site: &NamedCluster, replicas: i16) -> Result<Place, ReplayError> {
         if let Some(place) = Self::find(site).await? {
             return Ok(place);
         }
@@ -225,7 +225,7 @@ impl Journal {
 
     /// Adds the entries of a cluster, if it has a journal.
     #[boxed]
-    pub async fn read_at(&mut self, site: &Site, reach: Reach) -> Result<(), ReplayError> {
+    pub async fn read_at(&mut self, site: &NamedCluster, reach: Reach) -> Result<(), ReplayError> {
         match Self::find(site).await? {
             Some(place) => self.read(&place, reach).await,
             None => Ok(()),
@@ -357,7 +357,10 @@ pub(super) struct Replayed {
 
 impl Replayed {
     /// The records of these transactions in the log at `site`.
-    pub(super) fn at<'j>(site: &Site, transactions: impl Iterator<Item = Transaction<'j>>) -> Self {
+    pub(super) fn at<'j>(
+        site: &NamedCluster,
+        transactions: impl Iterator<Item = Transaction<'j>>,
+    ) -> Self {
         let mut replayed = Self::default();
         for transaction in transactions {
             let writer = if transaction.went_to(site) {

@@ -35,9 +35,9 @@ use self::lost::{LostAgain, check_order};
 use self::originals::{Rescued, Run};
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
-pub use self::place::{Place, Route, Site};
+pub use self::place::{NamedCluster, Place, Route};
 use self::receipt::Receipt;
-pub use self::report::{Outcome, Progress, RacedKey, RescuePosition};
+pub use self::report::{Progress, RacedKey, ReplaySummary, RescuePosition};
 pub use self::samples::are_computed_again;
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
@@ -107,7 +107,7 @@ impl Prepared<'_> {
     #[boxed]
     pub async fn send(
         &mut self,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<(), ReplayError> {
         let Replay {
@@ -139,7 +139,7 @@ impl Prepared<'_> {
 
     /// Ends the task of a rescue topic that is sent. No later call looks at its keys again.
     #[boxed]
-    pub async fn complete(&mut self, outcome: &mut Outcome) -> Result<(), ReplayError> {
+    pub async fn complete(&mut self, outcome: &mut ReplaySummary) -> Result<(), ReplayError> {
         let sum_of_ends = self.survey.sum_of_ends;
         self.session.commit(Step::Complete { sum_of_ends }).await?;
 
@@ -163,7 +163,7 @@ impl Replay {
     #[boxed]
     pub async fn preview(
         &self,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<(), ReplayError> {
         let configs = self.inspect_target(outcome).await?;
@@ -181,7 +181,7 @@ impl Replay {
     #[boxed]
     pub async fn prepare<'r>(
         &'r self,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<Prepared<'r>, ReplayError> {
         let configs = self.inspect_target(outcome).await?;
@@ -198,7 +198,10 @@ impl Replay {
         })
     }
 
-    async fn inspect_target(&self, outcome: &mut Outcome) -> Result<TargetConfigs, ReplayError> {
+    async fn inspect_target(
+        &self,
+        outcome: &mut ReplaySummary,
+    ) -> Result<TargetConfigs, ReplayError> {
         let configs = target::inspect(&self.route.target).await?;
         outcome.gets_new_timestamps = configs.has_append_time;
         Ok(configs)
@@ -233,7 +236,7 @@ impl Replay {
         &self,
         configs: TargetConfigs,
         journal: &Journal,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<Survey, ReplayError> {
         let active_before = self.route.target.all_bounds().await?;
@@ -290,7 +293,7 @@ impl Replay {
         &self,
         mut keys: Option<RescuedKeys>,
         journal: &Journal,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<Survey, ReplayError> {
         let all_bounds = self.rescue.all_bounds().await?;
@@ -387,7 +390,7 @@ impl Replay {
         survey: &Survey,
         journal: &Journal,
         mut session: Option<&mut Session<'_>>,
-        outcome: &mut Outcome,
+        outcome: &mut ReplaySummary,
         progress: &Progress,
     ) -> Result<(), ReplayError> {
         let name = &*self.rescue.topic;

@@ -12,7 +12,7 @@ use super::journal::{Replayed, Writer};
 use super::lost::LostAgain;
 use super::originals::{Finder, Rescued, Run};
 use super::place::{Bounds, Place};
-use super::report::{Outcome, Progress, RacedKey, RescuePosition};
+use super::report::{Progress, RacedKey, ReplaySummary, RescuePosition};
 use super::sender::Sender;
 
 /// Follows the active log of a compacted partition from the failover on.
@@ -76,7 +76,7 @@ pub(super) struct PartitionReplay<'p, 'r> {
     pub(super) watch: Option<KeyWatch<'p>>,
     /// A dry run has no sender.
     pub(super) sender: Option<Sender<'p, 'r>>,
-    pub(super) outcome: &'p mut Outcome,
+    pub(super) outcome: &'p mut ReplaySummary,
     pub(super) progress: &'p Progress,
 }
 

@@ -24,12 +24,12 @@ pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// A cluster with its name for operators.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct NamedCluster {
     pub name: Arc<str>,
     pub cluster: Cluster,
 }
 
-impl Site {
+impl NamedCluster {
     /// A topic of a listing of this cluster.
     pub fn listed(&self, listing: &Metadata, topic: &str) -> Option<Place> {
         let (name, described) = listing.topics.get_key_value(topic)?;
@@ -71,7 +71,7 @@ impl Site {
 /// A topic at a cluster.
 #[derive(Clone, Debug)]
 pub struct Place {
-    pub site: Site,
+    pub site: NamedCluster,
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub partitions: i32,
@@ -84,7 +84,7 @@ pub struct Route {
     /// The topic at the active cluster.
     pub target: Place,
     /// The other cluster. It has a journal if it was active during an earlier call.
-    pub standby: Site,
+    pub standby: NamedCluster,
     /// The name of the topic there.
     pub standby_topic: Arc<str>,
     /// All rescue topics of the topic at both clusters, in the order of time.

@@ -7,7 +7,7 @@ use truemirror_domain::replay::doubts::Doubt;
 
 /// The result of a replay or of its preview. An error leaves it at the point of the error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Outcome {
+pub struct ReplaySummary {
     /// The records that earlier calls have sent or left out.
     pub done_before: i64,
     /// The records that this call has committed.
@@ -45,7 +45,7 @@ pub struct Outcome {
     pub missing_receipt: Option<String>,
 }
 
-impl Outcome {
+impl ReplaySummary {
     /// The wire format starts with a zero byte and a schema id of four bytes.
     pub(super) fn note_payload(&mut self, payload: Option<&[u8]>) {
         self.may_have_schema_ids |= matches!(payload, Some([0, _, _, _, _, ..]));
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn only_the_wire_format_of_a_registry_suggests_schema_ids() {
-        let mut outcome = Outcome::default();
+        let mut outcome = ReplaySummary::default();
         for payload in [None, Some(&b"{\"id\": 7}"[..]), Some(&[0, 0, 0, 7])] {
             outcome.note_payload(payload);
         }

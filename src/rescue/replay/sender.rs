@@ -14,7 +14,7 @@ use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
 use super::journal::{Entry, Sent, Step};
-use super::place::{Place, Route, Site};
+use super::place::{NamedCluster, Place, Route};
 use crate::batch::Batcher;
 
 /// A transaction ends after so many batches, or at this age. read_committed consumers of the
@@ -33,7 +33,7 @@ pub(super) struct Session<'r> {
 impl Session<'_> {
     /// Fences each earlier replay into this topic.
     pub(super) async fn take_producer(
-        site: &Site,
+        site: &NamedCluster,
         topic: &str,
     ) -> Result<TransactionalProducer, ProducerError> {
         TransactionalProducer::take(

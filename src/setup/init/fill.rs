@@ -11,7 +11,7 @@ use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
 use truemirror_inventory::Endpoint;
 use truemirror_preflight::survey::cost::{Costs, estimate};
-use truemirror_preflight::survey::{Pair, connect, state};
+use truemirror_preflight::survey::{MirrorClusters, connect, state};
 
 use super::names::ClusterName;
 use super::{InitError, print};
@@ -51,7 +51,7 @@ async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
     };
 
     let upstream = state::of_source(&config.state, &source).await;
-    let pair = Pair {
+    let pair = MirrorClusters {
         config,
         mirror,
         source: &source,

@@ -41,7 +41,7 @@ pub use self::arguments::{InitArgs, Servers, TakeoverArgs};
 use self::draft::{Detected, Draft};
 use self::files::Files;
 use self::interview::{choose_controllers, choose_prefix, detect_clusters, draft, name_clusters};
-use self::next_steps::{Site, next_steps};
+use self::next_steps::{SiteConfig, next_steps};
 use self::prompt::Prompt;
 use self::request::request;
 use self::text::configuration;
@@ -204,10 +204,10 @@ fn sites<'a>(
     text: &str,
     drafts: &'a [Draft],
     destination: &'a Detected,
-) -> Result<Vec<Site<'a>>, ConfigErrors> {
+) -> Result<Vec<SiteConfig<'a>>, ConfigErrors> {
     let site = |cluster, name: Option<&str>| {
         let config = Config::parse(&path.display().to_string(), text, name)?;
-        Ok(Site { cluster, config })
+        Ok(SiteConfig { cluster, config })
     };
 
     match drafts {

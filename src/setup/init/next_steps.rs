@@ -8,12 +8,12 @@ use truemirror_kafka::cluster::tools::{admin_file, quoted};
 use super::draft::{Detected, Draft};
 
 /// A cluster beside which truemirror runs, and the written file as that process reads it.
-pub(super) struct Site<'a> {
+pub(super) struct SiteConfig<'a> {
     pub(super) cluster: &'a Detected,
     pub(super) config: Config,
 }
 
-impl Site<'_> {
+impl SiteConfig<'_> {
     fn flag(&self) -> String {
         let flag = self
             .config
@@ -31,7 +31,7 @@ struct Step {
 
 pub(super) fn next_steps(
     path: &Path,
-    sites: &[Site<'_>],
+    sites: &[SiteConfig<'_>],
     drafts: &[Draft],
     destination: &Detected,
 ) -> String {
@@ -86,7 +86,7 @@ pub(super) fn next_steps(
     }
 
     out.push('\n');
-    for Site { cluster, config } in sites {
+    for SiteConfig { cluster, config } in sites {
         out.push_str(&format!(
             "Status page at {}, reachable from its own host: http://{}/\n",
             cluster.name, config.http.bind

@@ -70,7 +70,7 @@ async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(
 }
 
 /// How a round without an error has ended.
-enum Outcome {
+enum QuotaRound {
     Copied,
     /// The source cannot list its quotas.
     Unsupported,
@@ -91,8 +91,8 @@ impl ReportedJob for QuotaCopy {
         }
 
         match self.copy().await {
-            Ok(Outcome::Copied) => Some(Ok(())),
-            Ok(Outcome::Unsupported) => {
+            Ok(QuotaRound::Copied) => Some(Ok(())),
+            Ok(QuotaRound::Unsupported) => {
                 if !self.logged_unsupported {
                     self.logged_unsupported = true;
                     info!(
@@ -109,14 +109,14 @@ impl ReportedJob for QuotaCopy {
 }
 
 impl QuotaCopy {
-    async fn copy(&self) -> Result<Outcome, RoundError> {
+    async fn copy(&self) -> Result<QuotaRound, RoundError> {
         let limit = self.context.request_timeout;
         let source = self.context.source.any(Lane::Control).await;
         let source = source.map_err(RoundError::unreached)?;
         let at_source = match describe_quotas(&source, limit).await {
             Ok(at_source) => at_source,
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => {
-                return Ok(Outcome::Unsupported);
+                return Ok(QuotaRound::Unsupported);
             }
             Err(error) => {
                 let tools = self.context.source.tools();
@@ -150,7 +150,7 @@ impl QuotaCopy {
         };
         let changes = quota_step(quotas, &others, &self.client_id);
         if changes.is_empty() {
-            return Ok(Outcome::Copied);
+            return Ok(QuotaRound::Copied);
         }
 
         let altered = alter_quotas(&destination, &changes, limit).await;
@@ -181,7 +181,7 @@ impl QuotaCopy {
                 }
             }
         }
-        refused.map_or(Ok(Outcome::Copied), |error| Err(unaltered(error)))
+        refused.map_or(Ok(QuotaRound::Copied), |error| Err(unaltered(error)))
     }
 }
 

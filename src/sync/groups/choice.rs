@@ -134,7 +134,7 @@ impl Choice<'_> {
             stats.repeats = stats.repeats.saturating_add(repeats);
 
             self.commit_wait
-                .hold_back(&group, &mut offsets, current, &logs, stats);
+                .delay(&group, &mut offsets, current, &logs, stats);
             let (chosen, ahead) = self.ours.to_commit(&group, &offsets, current, &logs);
             stats.ahead += ahead;
 

@@ -307,7 +307,7 @@ impl CommitWait {
 
     /// Replaces each commit of a group that must wait by the newest one that the group may have.
     /// `current` has its commits at the destination.
-    pub(super) fn hold_back(
+    pub(super) fn delay(
         &mut self,
         group: &str,
         offsets: &mut Offsets,

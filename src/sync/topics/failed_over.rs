@@ -58,7 +58,7 @@ impl FailedOver {
     /// True if the mirror must not create this new topic of the source: the destination belongs to
     /// its clients since the failover. Records nothing, so the mirror begins with the topic as soon
     /// as any topic is started.
-    pub(super) fn holds_back(
+    pub(super) fn defers(
         &mut self,
         context: &Context,
         selection: &Selection,
@@ -68,7 +68,7 @@ impl FailedOver {
         let mirror = &context.mirror;
         let is_held_back = self.all_stopped
             && !is_own_canary(mirror, name)
-            && model.holds_back(mirror, name, |stopped, new| {
+            && model.defers(mirror, name, |stopped, new| {
                 selection.filter().selects_together(stopped, new)
             });
 

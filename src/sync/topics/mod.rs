@@ -656,7 +656,7 @@ impl TopicReconciler {
 
         let context = &self.context;
         let effects = &mut self.effects;
-        if copy.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
+        if copy.is_none() && self.failed_over.defers(context, &self.selection, name) {
             return;
         }
 

@@ -32,7 +32,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::admin::replication::replication_factor_of;
-use truemirror_removal::{ClusterCommits, Extent, GroupMoves, Subject, Verdict};
+use truemirror_removal::{ClusterCommits, Extent, GroupMoves, Subject, TopicComparison};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
 
@@ -288,11 +288,13 @@ async fn create_again(
 /// process that was frozen between two reads.
 async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, StepError> {
     match subject.compare(partitions).await {
-        Verdict::Differs(_) => Ok(true),
-        Verdict::Unknown(message) => Err(StepError::Waiting(format!(
+        TopicComparison::Differs(_) => Ok(true),
+        TopicComparison::Unknown(message) => Err(StepError::Waiting(format!(
             "cannot compare both logs again: {message}"
         ))),
-        Verdict::Same | Verdict::BehindStop(_) | Verdict::Fails(_) => Ok(false),
+        TopicComparison::Same | TopicComparison::BehindStop(_) | TopicComparison::Fails(_) => {
+            Ok(false)
+        }
     }
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn foresee_truncation(
     if surpluses.is_empty() {
         // Retention can have removed the difference since the last comparison.
         let verdict = Box::pin(subject.compare(vec![partition])).await;
-        if !matches!(verdict, removal::Verdict::Differs(_)) {
+        if !matches!(verdict, removal::TopicComparison::Differs(_)) {
             return Err(RepairError::Retriable(StepError::Waiting(format!(
                 "the logs of partition {partition} have changed: truemirror compares them again"
             ))));

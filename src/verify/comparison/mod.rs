@@ -14,7 +14,7 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::Record;
 
 use super::comparer::Comparer;
-use super::zip::{DESTINATION, Pair, SOURCE, Zip, ZipEvent};
+use super::zip::{DESTINATION, RecordsAtOffset, SOURCE, Zip, ZipEvent};
 
 /// The facts that a comparison needs, and that the logs themselves do not show.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,7 +53,7 @@ impl Rules {
         offset < self.compacted_below
     }
 
-    fn judge(self, pair: Pair<'_>) -> Finding {
+    fn judge(self, pair: RecordsAtOffset<'_>) -> Finding {
         let is_compacted = self.is_compacted_at(pair.offset);
         let (lacking_side, batch) = match pair.records() {
             _ if pair.is_equal() => return Finding::Equal,
@@ -222,7 +222,7 @@ impl Comparison {
                         .retain(|transaction| transaction.producer_id != batch.producer_id);
                 }
             }
-            (ZipEvent::Pair, _) => {
+            (ZipEvent::Records, _) => {
                 let destination_batch = zip
                     .batch(DESTINATION)
                     .filter(|batch| !batch.records.is_empty());
@@ -233,7 +233,7 @@ impl Comparison {
     }
 
     /// Judges one offset. `written` is the destination's current batch, if that has records.
-    fn take_pair(&mut self, mut pair: Pair<'_>, written: Option<&VisibleBatch>) {
+    fn take_pair(&mut self, mut pair: RecordsAtOffset<'_>, written: Option<&VisibleBatch>) {
         let rules = self.rules;
         let offset = pair.offset;
 
@@ -308,7 +308,7 @@ impl Comparison {
     }
 
     /// An equal record shows that the logs have one origin up to here, and so ends all doubts.
-    fn take_equal_pair(&mut self, pair: Pair<'_>) {
+    fn take_equal_pair(&mut self, pair: RecordsAtOffset<'_>) {
         // truemirror joins batches, so the rest of one side's batch can be records that the other
         // side has lost. Only the batch that ends first counts as common.
         let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
@@ -324,7 +324,7 @@ impl Comparison {
     /// During a stop: true if the source's record belongs to a transaction that the copy has left
     /// out, so that the destination has a control record or the hole of a takeover there. Notes the
     /// transaction.
-    fn note_left_out(&mut self, pair: Pair<'_>) -> bool {
+    fn note_left_out(&mut self, pair: RecordsAtOffset<'_>) -> bool {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
         let is_left_out = self.rules.is_stopping
             && pair.destination.record.is_none()

@@ -87,7 +87,7 @@ fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) 
     let mut zip = zip(source, destination);
     let mut compared = Comparison::new(rules);
     while !compared.is_over()
-        && let step @ (ZipEvent::Batch(_) | ZipEvent::Pair) = zip.step()
+        && let step @ (ZipEvent::Batch(_) | ZipEvent::Records) = zip.step()
     {
         compared.take(&zip, step);
     }
@@ -466,11 +466,11 @@ fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
         );
         let mut zip = zip(source, destination);
         let mut rescued = Vec::new();
-        while let step @ (ZipEvent::Batch(_) | ZipEvent::Pair) = zip.step() {
+        while let step @ (ZipEvent::Batch(_) | ZipEvent::Records) = zip.step() {
             rescued.extend(
                 zip.pair(DESTINATION)
                     .to_rescue()
-                    .filter(|_| step == ZipEvent::Pair)
+                    .filter(|_| step == ZipEvent::Records)
                     .cloned(),
             );
         }

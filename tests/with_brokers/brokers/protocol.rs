@@ -15,7 +15,7 @@ use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::{ClusterOptions, KafkaCluster, unique};
-use crate::support::pairs::{Kind, Turn, take_turn};
+use crate::support::pairs::{Kind, LentPair, borrow_pair};
 use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Proxy, Rule};
@@ -26,7 +26,7 @@ use crate::support::steps::end_of;
 
 /// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also
 /// the controller.
-pub(crate) async fn proxied_pair() -> Turn {
+pub(crate) async fn proxied_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let two = |name| {
         let options = ClusterOptions {
@@ -35,7 +35,7 @@ pub(crate) async fn proxied_pair() -> Turn {
         };
         options.proxied().with("replica.lag.time.max.ms", "3000")
     };
-    take_turn(&KIND, two("protocol-source"), two("protocol-destination")).await
+    borrow_pair(&KIND, two("protocol-source"), two("protocol-destination")).await
 }
 
 fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout: &str) -> Daemon {
@@ -73,9 +73,9 @@ async fn assert_never_failed(daemon: &mut Daemon) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
@@ -108,9 +108,9 @@ async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_fetch_session_is_made_anew() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
     // Both on the broker that is restarted; the other one has the controller.
@@ -171,9 +171,9 @@ async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_mislead() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 2, &[]).await;
     source.move_leader(&topic, 0, 1).await;
@@ -221,9 +221,9 @@ async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_misl
 
 #[tokio::test(flavor = "multi_thread")]
 async fn throttling_is_waited_for_and_shown() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     // So little that a slow machine is throttled too.
@@ -283,9 +283,9 @@ async fn set_fetch_quota(cluster: &KafkaCluster, bytes_per_second: Option<f64>) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn null_records_are_no_data() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     let nulls = Arc::new(AtomicU64::new(0));
@@ -320,9 +320,9 @@ async fn null_records_are_no_data() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 4, 2, &[]).await;
     destination.create_topic(&topic, 4, 2, &[]).await;
@@ -363,14 +363,14 @@ mod long {
 
     /// The same without proxies, so that ports can change; brokers close connections that are idle
     /// for 3 s.
-    async fn plain_pair() -> Turn {
+    async fn plain_pair() -> LentPair {
         static KIND: Kind<2> = Kind::new(1);
         let idle = ("connections.max.idle.ms", "3000");
         let source = ClusterOptions {
             brokers: 2,
             ..ClusterOptions::new("plain-source")
         };
-        take_turn(
+        borrow_pair(
             &KIND,
             source.with(idle.0, idle.1),
             ClusterOptions::new("plain-destination").with(idle.0, idle.1),
@@ -380,9 +380,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn connections_that_brokers_close_for_idleness_are_made_again_without_noise() {
-        let turn = plain_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = plain_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
@@ -399,9 +399,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_cluster_that_accepts_and_never_answers_is_timed_out_shown_and_resumed() {
-        let turn = proxied_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = proxied_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 2, 2, &[]).await;
         destination.create_topic(&topic, 2, 2, &[]).await;
@@ -450,9 +450,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn when_all_known_addresses_are_dead_the_bootstrap_server_is_asked_again() {
-        let turn = plain_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = plain_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
@@ -481,9 +481,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_broker_that_comes_back_on_another_port_is_found_there() {
-        let turn = plain_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = plain_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         source.reassign(&topic, 0, &[2]).await;

@@ -103,9 +103,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_throttle_of_more_than_a_minute_repeats_no_append() {
-        let turn = proxied_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = proxied_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("throttled");
         source.create_topic(&topic, 1, 1, &[]).await;
         let mut daemon = start(source, destination, &[&topic]);

@@ -86,7 +86,7 @@ async fn group_names(cluster: &KafkaCluster) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
-    let _turn = TURN.lock().await;
+    let _lent = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let prefix = unique("plan");
     let new = format!("{prefix}-new");

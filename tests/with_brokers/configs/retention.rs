@@ -11,9 +11,9 @@ use crate::support::steps::{produce, start, wait_config, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("defaults");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;

@@ -112,9 +112,9 @@ async fn operator(daemon: &mut Daemon, command: &str, topic: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_once() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let odd = unique("topic-odd");
     let plain = unique("topic-plain");
     for topic in [&odd, &plain] {
@@ -225,9 +225,9 @@ fn refused_value(topic: &str, value: &'static str) -> Action {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics_owner() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let [topic, group] = ["given-back", "given-back-g"].map(unique);
     let own = [("retention.ms", "98765432"), ("compression.type", "gzip")];
     source.create_topic(&topic, 1, 1, &own).await;
@@ -417,9 +417,9 @@ async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_mirrored_one() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let [topic, beside, group] = ["anew", "beside", "anew-g"].map(unique);
     let own = [("retention.ms", "86400000"), ("segment.ms", "7654321")];
     for topic in [&topic, &beside] {

@@ -293,18 +293,18 @@ async fn a_copy_that_is_larger_than_its_original_keeps_room_until_its_fillers_ar
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_topic_keeps_its_replicas_and_its_min_insync_replicas() {
-    let turn = three_destinations().await;
+    let lent = three_destinations().await;
     let topic = unique("durable");
-    turn.source.create_topic(&topic, 1, 1, &[]).await;
-    turn.destination
+    lent.source.create_topic(&topic, 1, 1, &[]).await;
+    lent.destination
         .create_topic(&topic, 1, 3, &[("min.insync.replicas", "3")])
         .await;
-    produce(turn.source, &topic, 0, &records(1, 5)).await;
-    produce(turn.destination, &topic, 0, &records(2, 5)).await;
+    produce(lent.source, &topic, 0, &records(1, 5)).await;
+    produce(lent.destination, &topic, 0, &records(2, 5)).await;
 
     let file = config(
-        &turn.source.bootstrap(),
-        &turn.destination.bootstrap(),
+        &lent.source.bootstrap(),
+        &lent.destination.bootstrap(),
         &[&topic],
         RECREATE,
     );
@@ -312,20 +312,20 @@ async fn a_recreated_topic_keeps_its_replicas_and_its_min_insync_replicas() {
     daemon
         .wait_logged(&["destination topic recreated", &topic])
         .await;
-    arrives(turn.source, turn.destination, &[&topic]).await;
+    arrives(lent.source, lent.destination, &[&topic]).await;
 
-    let partitions = turn.destination.partitions(&topic).await.unwrap();
+    let partitions = lent.destination.partitions(&topic).await.unwrap();
     assert_eq!(partitions[&0].replicas.len(), 3);
-    wait_config(turn.destination, &topic, "min.insync.replicas", "3").await;
+    wait_config(lent.destination, &topic, "min.insync.replicas", "3").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_and_status_name_a_copy_with_fewer_replicas() {
-    let turn = three_sources().await;
+    let lent = three_sources().await;
     let topic = unique("fragile");
-    turn.source.create_topic(&topic, 1, 2, &[]).await;
+    lent.source.create_topic(&topic, 1, 2, &[]).await;
 
-    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    let mut daemon = start(lent.source, lent.destination, &[&topic]);
     let status = wait_for_words(&mut daemon, "[less-durable]").await;
     assert!(
         status.contains(&format!("{topic} has a replication factor of 1")),

@@ -101,9 +101,9 @@ async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_under_load() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("anew");
     let other = unique("beside");
     source

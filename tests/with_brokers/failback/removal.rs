@@ -59,9 +59,9 @@ pub(super) async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_deleted_before_every_later_step_is_allowed() {
-    let turn = acls::guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = acls::guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("later-steps");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
@@ -311,9 +311,9 @@ fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
 async fn many_small_records_are_rescued_where_a_policy_limits_batches() {
     const CREATE_TOPICS: i16 = 19;
     const COUNT: usize = 15_000;
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("limited");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 1, 1, &[]).await;

@@ -133,9 +133,9 @@ async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
-    let turn = acls::guarded_pair().await;
+    let lent = acls::guarded_pair().await;
     // Only the active cluster has a login.
-    let (active, standby) = (turn.destination, turn.source);
+    let (active, standby) = (lent.destination, lent.source);
     let allow = async |resource, operations: &[i8]| {
         let rule = |operation: &i8| acls::rule(resource, "mirror", "*", *operation, ALLOW);
         acls::create(active, &Vec::from_iter(operations.iter().map(rule))).await;
@@ -252,8 +252,8 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_call() {
-    let turn = proxied_pair().await;
-    let (active, standby) = (turn.source, turn.destination);
+    let lent = proxied_pair().await;
+    let (active, standby) = (lent.source, lent.destination);
     let topic = unique("replay");
     let limit = [("max.message.bytes", "600000")];
     active.create_topic(&topic, 1, 1, &limit).await;
@@ -315,8 +315,8 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_keeps_its_newer_record_or_is_named() {
-    let turn = proxied_pair().await;
-    let (old, active) = (turn.source, turn.destination);
+    let lent = proxied_pair().await;
+    let (old, active) = (lent.source, lent.destination);
     let topic = unique("replay");
     let compacted = [
         ("cleanup.policy", "compact"),
@@ -457,8 +457,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn records_that_a_disaster_takes_from_a_replay_stay_in_front_of_its_rest() {
-        let turn = proxied_pair().await;
-        let (a, b) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
         let compacted = [
             ("cleanup.policy", "compact"),
@@ -507,8 +507,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_offset_of_a_failover_is_still_known_after_a_switch_back() {
-        let turn = proxied_pair().await;
-        let (a, b) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
         a.create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
             .await;
@@ -550,8 +550,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn records_that_are_lost_again_at_their_old_offsets_are_sent_again() {
-        let turn = proxied_pair().await;
-        let (a, b) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
         a.create_topic(&topic, 1, 1, &[]).await;
         produce(a, &topic, 0, &records(1, 10)).await;
@@ -576,8 +576,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_switch_during_a_call_fails_it_and_leaves_the_task() {
-        let turn = proxied_pair().await;
-        let (old, new) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (old, new) = (lent.source, lent.destination);
 
         // The first request comes before the survey, and the second one after it.
         for (held_request, sent) in [(INIT_PRODUCER_ID, 0), (ADD_PARTITIONS_TO_TXN, 5)] {
@@ -614,8 +614,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_replay_goes_on_after_the_switch_of_a_prefix_mirror_if_the_operator_agrees() {
-        let turn = proxied_pair().await;
-        let (old, new) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (old, new) = (lent.source, lent.destination);
         let topic = unique("replay");
         let copy = format!("eu.{topic}");
         let configs = [
@@ -662,8 +662,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_memory_of_a_replay_does_not_grow_with_its_records() {
-        let turn = plain_pair().await;
-        let (active, standby) = (turn.source, turn.destination);
+        let lent = plain_pair().await;
+        let (active, standby) = (lent.source, lent.destination);
         let ten_megabytes = timed(vec![TestRecord::new("key", &"x".repeat(10_000)); 1_000]);
 
         let mut peaks = Vec::new();

@@ -81,9 +81,9 @@ fn recreating(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_crash() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("rescue");
     source.create_topic(&topic, 2, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 3_000)).await;

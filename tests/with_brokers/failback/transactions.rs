@@ -117,9 +117,9 @@ async fn the_way_back_does_not_continue_an_equal_log_that_will_get_a_marker() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hanging_transaction_ends_by_the_printed_command() {
     const LIST_TRANSACTIONS: i16 = 66;
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = diverged(source, destination).await;
     let _producer = undecided(destination, &topic).await;
 

@@ -129,9 +129,9 @@ async fn by_hand(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_committed() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("failover");
     let names = ["java", "librdkafka", "hand"];
     let groups = names.map(|name| unique(&format!("failover-g-{name}")));

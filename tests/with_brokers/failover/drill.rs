@@ -85,9 +85,9 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let brokers = ConfigOf::AllBrokers;
     let key = "log.message.timestamp.type";
     let stamping = [(key, Some("LogAppendTime"))];

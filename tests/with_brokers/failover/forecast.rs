@@ -46,9 +46,9 @@ async fn missing(source: &KafkaCluster, destination: &KafkaCluster, topic: &str)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let names = ["behind", "held-back", "equal"].map(|name| unique(&format!("forecast-{name}")));
     let [behind, held_back, equal] = &names;
     let group = unique("forecast-g");
@@ -168,9 +168,9 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
         for (is_silent, estimate) in [(true, 16), (false, 3)] {
-            let turn = proxied_pair().await;
-            let source = turn.source;
-            let destination = turn.destination;
+            let lent = proxied_pair().await;
+            let source = lent.source;
+            let destination = lent.destination;
             let topic = unique("estimate");
             source.create_topic(&topic, 20, 1, &[]).await;
             let from = source.direct_bootstrap();

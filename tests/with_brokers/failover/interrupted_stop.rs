@@ -25,9 +25,9 @@ enum Interruption {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     for interruption in [
         Interruption::ConnectionLost,
         Interruption::Killed,

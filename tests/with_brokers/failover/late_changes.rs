@@ -178,8 +178,8 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
     let (first, middle) = shared_pair().await;
-    let turn = crate::support::pairs::proxied_pair().await;
-    let last = turn.destination;
+    let lent = crate::support::pairs::proxied_pair().await;
+    let last = lent.destination;
     let topic = unique("minute-chain");
     let own = [("cleanup.policy", "compact"), ("retention.ms", "5000000")];
     first.create_topic(&topic, 1, 1, &own).await;

@@ -14,9 +14,9 @@ use crate::support::steps::{arrives, end, produce, start, stop_and_time, wait_in
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_without_records_is_not_taken_for_a_hole() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("silence");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
@@ -55,9 +55,9 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
 
 #[tokio::test]
 async fn a_dead_source_is_noticed_before_the_next_listing() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("dead");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 1)).await;
@@ -78,9 +78,9 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_copies_from_a_source_that_has_just_returned_and_counts_what_it_leaves() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topics = ["returned", "paused", "dead"].map(unique);
     let all @ [returned, paused, dead] = topics.each_ref().map(String::as_str);
     for topic in all {

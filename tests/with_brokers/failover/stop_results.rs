@@ -42,9 +42,9 @@ async fn status(daemon: &mut Daemon) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_that_it_leaves() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topics = ["waited", "abandoned", "halted"].map(unique);
     let all @ [waited, abandoned, halted] = topics.each_ref().map(String::as_str);
     for topic in all {

@@ -278,9 +278,9 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
 #[tokio::test(flavor = "multi_thread")]
 async fn share_groups_are_synced_by_their_own_calls() {
     // `share_groups` says why this test stays off the shared clusters.
-    let turn = pairs::plain_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = pairs::plain_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("share-groups");
     let shares = unique("share-groups-g-sh");
     let consumers = unique("share-groups-g-c");
@@ -437,9 +437,9 @@ fn refused_offsets(code: i16) -> Action {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
-    let turn = pairs::proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = pairs::proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("late-offsets");
     let group = unique("late-offsets-g");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -509,9 +509,9 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
-    let turn = pairs::proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = pairs::proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("frozen-source");
     let group = unique("frozen-source-g");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -703,9 +703,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
-        let turn = protocol::proxied_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = protocol::proxied_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("two-coordinators");
         source.create_topic(&topic, 1, 2, &[]).await;
         produce(source, &topic, 0, &records(1, 100)).await;

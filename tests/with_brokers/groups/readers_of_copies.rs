@@ -172,8 +172,8 @@ async fn no_commit_is_carried_past_the_records_that_a_late_start_left_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_names_the_groups_whose_commit_may_not_be_carried() {
-    let turn = acls::guarded_pair().await;
-    let (a, b) = (turn.source, turn.destination);
+    let lent = acls::guarded_pair().await;
+    let (a, b) = (lent.source, lent.destination);
     let topic = unique("uncarried");
     for cluster in [a, b] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
@@ -226,8 +226,8 @@ async fn status_names_the_groups_whose_commit_may_not_be_carried() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreation_keeps_the_place_of_every_group_across_a_kill() {
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let lent = proxied_pair().await;
+    let (source, destination) = (lent.source, lent.destination);
     let topic = unique("kept-groups");
     for (cluster, end) in [(source, timed(2, 100)), (destination, timed(3, 50))] {
         cluster.create_topic(&topic, 1, 1, &[]).await;

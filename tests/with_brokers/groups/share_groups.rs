@@ -19,9 +19,9 @@ use crate::support::steps::{arrives, produce};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
-    let turn = plain_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = plain_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let names = ["shared-jobs", "unjoined", "joined"].map(unique);
     let topics @ [shared, excluded, other] = names.each_ref().map(String::as_str);
     let producer = Producer::new(
@@ -57,9 +57,9 @@ async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_lag_gets_the_end_and_a_switch_counts_the_repeats_of_the_others() {
-    let turn = plain_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = plain_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let names = ["jobs", "jobs-finished", "jobs-reset", "jobs-stuck"].map(unique);
     let [topic, finished, reset, stuck] = names.each_ref().map(String::as_str);
     source.create_topic(topic, 1, 1, &[]).await;
@@ -107,9 +107,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn no_finished_record_comes_again_there_and_back_twice() {
-        let turn = plain_pair().await;
-        let mut active = turn.source;
-        let mut standby = turn.destination;
+        let lent = plain_pair().await;
+        let mut active = lent.source;
+        let mut standby = lent.destination;
         let [topic, group] = ["jobs-back", "jobs-back-workers"].map(unique);
         active.create_topic(&topic, 1, 1, &[]).await;
         share_group(active, &group, &topic).await;

@@ -5,7 +5,7 @@ use super::terminal::{CONFIG, HAS_TASKS, Running, Terminal};
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::support::daemon::config;
 use crate::support::kafka::unique;
-use crate::support::pairs::{Turn, proxied_pair};
+use crate::support::pairs::{LentPair, proxied_pair};
 use crate::support::process::free_port;
 use crate::support::producer::records;
 use crate::support::segments::batches;
@@ -25,8 +25,8 @@ struct FirstDirection {
 
 impl FirstDirection {
     /// `keys` are further lines of its table.
-    async fn start(turn: &Turn, keys: &str) -> Self {
-        let (east, west) = (turn.source, turn.destination);
+    async fn start(lent: &LentPair, keys: &str) -> Self {
+        let (east, west) = (lent.source, lent.destination);
         let topic = unique("orders");
         east.create_topic(&topic, 1, 1, &[("retention.ms", RETENTION)])
             .await;
@@ -67,11 +67,11 @@ fn with_free_listener(mut file: String) -> String {
 
 /// Fails over, and goes back with records that only east has. `policy` edits the file of the way
 /// back. Returns the plan of that file.
-async fn fail_over_and_go_back(turn: &Turn, policy: impl FnOnce(String) -> String) -> String {
-    let (east, west) = (turn.source, turn.destination);
+async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> String) -> String {
+    let (east, west) = (lent.source, lent.destination);
     let FirstDirection {
         terminal, topic, ..
-    } = &FirstDirection::start(turn, "").await;
+    } = &FirstDirection::start(lent, "").await;
     let mut page = Page::read(PAGE);
 
     let switch = page.step("switch");
@@ -125,14 +125,14 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_way_back_truncates_with_the_table_of_the_reference() {
-        let turn = plain_pair().await;
+        let lent = plain_pair().await;
         let reference = include_str!("../../../docs/reference/divergence.md");
         let (_, example) = reference.split_once("```toml\n").unwrap();
         let (takeover, _) = example.split_once("[mirror.policy]").unwrap();
         let takeover = fill_in(
             takeover,
             "controller.east.example.org:9093",
-            &turn.source.controller(),
+            &lent.source.controller(),
         );
         let takeover = fill_in(
             &takeover,
@@ -142,7 +142,7 @@ mod long {
 
         let truncating =
             |file: String| file.set("mirror.policy.on_divergence", "truncate") + &takeover;
-        let plan = Box::pin(fail_over_and_go_back(&turn, truncating)).await;
+        let plan = Box::pin(fail_over_and_go_back(&lent, truncating)).await;
         assert!(
             plan.contains("will remove 5 records from offset 100"),
             "{plan}"
@@ -151,11 +151,11 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_pair_of_two_files_goes_there_and_back() {
-        let turn = proxied_pair().await;
-        let (east, west) = (turn.source, turn.destination);
+        let lent = proxied_pair().await;
+        let (east, west) = (lent.source, lent.destination);
         let FirstDirection {
             terminal, topic, ..
-        } = &FirstDirection::start(&turn, "pair = \"west-to-east\"").await;
+        } = &FirstDirection::start(&lent, "pair = \"west-to-east\"").await;
         let mut page = Page::read(PAGE);
         let switch_to_west = page.step("switch");
         page.step("failover");

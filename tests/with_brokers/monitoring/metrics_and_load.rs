@@ -164,9 +164,9 @@ async fn arrives_soon(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_nothing_to_copy_there_are_few_requests_and_little_work() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let idle = unique("topic-idle");
     let deleted = unique("topic-deleted");
     for topic in [&idle, &deleted] {
@@ -314,9 +314,9 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_restarted_destination_broker_stops_only_its_own_partitions() {
         const PARTITIONS: i32 = 30;
-        let turn = three_destinations().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = three_destinations().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, PARTITIONS, 1, &[]).await;
         destination.create_topic(&topic, PARTITIONS, 2, &[]).await;

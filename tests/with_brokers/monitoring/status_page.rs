@@ -29,9 +29,9 @@ async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
 
 #[tokio::test]
 async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let good = unique("page-good");
     let bad = unique("page-bad");
     source.create_topic(&good, 1, 1, &[]).await;

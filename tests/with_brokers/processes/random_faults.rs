@@ -86,8 +86,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn kills_freezes_and_elections_leave_every_record_equal_and_one_story() {
         let source = KafkaCluster::start(ClusterOptions::new("source").proxied()).await;
-        let turn = three_destinations().await;
-        let destination = turn.destination;
+        let lent = three_destinations().await;
+        let destination = lent.destination;
         let topics: Vec<String> = (0..scaled(6, 40))
             .map(|n| unique(&format!("storm{n}")))
             .collect();

@@ -34,9 +34,9 @@ async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> Strin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topics = [filled(source, 6, 50).await, filled(source, 6, 50).await];
     let topics = topics.each_ref().map(String::as_str);
     source
@@ -83,9 +83,9 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_notices_a_producer_at_the_destination() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let behind = filled(source, 1, 500).await;
     let own = unique("own");
     destination.create_topic(&own, 1, 1, &[]).await;
@@ -114,9 +114,9 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_comparison_after_a_restart_reads_little_of_the_source() {
     const BACKLOG_BYTES: usize = 2_000 * 800;
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("compared");
     source.create_topic(&topic, 1, 1, &[]).await;
     let options = ProducerOptions::default().codec("none").batches_of(10);

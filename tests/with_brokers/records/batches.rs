@@ -100,9 +100,9 @@ pub(crate) async fn refused_fetches(daemon: &mut Daemon) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_was_cut_off_on_the_way_is_fetched_again() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic-proxy");
     source.create_topic(&topic, 1, 1, &[]).await;
     // The fixture is one batch and the beginning of the next.
@@ -315,9 +315,9 @@ async fn every_codec_of_java_and_librdkafka_is_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let bad = unique("topic-bad");
     let good = unique("topic-good");
     for topic in [&bad, &good] {
@@ -357,9 +357,9 @@ async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn impossible_counts_fail_one_partition_for_a_moment_and_reserve_no_memory() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let bad = unique("topic-bad");
     let good = unique("topic-good");
     for topic in [&bad, &good] {
@@ -415,9 +415,9 @@ async fn noticed_faults(daemon: &mut Daemon) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_between_append_and_acknowledgement_every_offset_is_there_once() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
     let partitions = [(topic.clone(), 0), (topic.clone(), 1)];

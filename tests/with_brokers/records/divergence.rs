@@ -20,7 +20,7 @@ use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
-use crate::support::pairs::{Kind, Turn, proxied_pair, take_turn, three_sources};
+use crate::support::pairs::{Kind, LentPair, borrow_pair, proxied_pair, three_sources};
 use crate::support::process::resident_bytes;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
@@ -32,13 +32,13 @@ use crate::support::{client, poll_until};
 
 /// A source behind a proxy, and a destination that forgets producers and looks for old segments as
 /// often as it can.
-async fn pair() -> Turn {
+async fn pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let destination = ClusterOptions::new("divergence-destination")
         .with("producer.id.expiration.ms", "2000")
         .with("producer.id.expiration.check.interval.ms", "500")
         .with("log.retention.check.interval.ms", "1000");
-    take_turn(
+    borrow_pair(
         &KIND,
         ClusterOptions::new("divergence-source").proxied(),
         destination,
@@ -159,11 +159,11 @@ async fn a_foreign_record_is_named_although_batches_of_a_killed_process_land_beh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
-    let turn = pair().await;
+    let lent = pair().await;
     let topic = unique("topic");
-    turn.source.create_topic(&topic, 1, 1, &[]).await;
-    produce(turn.source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    lent.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(lent.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(lent.source, lent.destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     let wrong = on_fetch_answer(|answer| {
         for partition in answer
@@ -175,20 +175,20 @@ async fn a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
         }
     });
     let rule = Rule::on(FETCH, Action::ReplaceAnswer(wrong)).once();
-    produce(turn.source, &topic, 0, &records(2, 1)).await;
-    turn.source.proxy().add_and_meet(rule).await;
-    produce(turn.source, &topic, 0, &records(3, 10)).await;
-    arrives(turn.source, turn.destination, &[&topic]).await;
+    produce(lent.source, &topic, 0, &records(2, 1)).await;
+    lent.source.proxy().add_and_meet(rule).await;
+    produce(lent.source, &topic, 0, &records(3, 10)).await;
+    arrives(lent.source, lent.destination, &[&topic]).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_epoch_is_told_while_idle() {
-    let turn = pair().await;
+    let lent = pair().await;
     let topic = unique("topic");
-    turn.source.create_topic(&topic, 1, 1, &[]).await;
-    produce(turn.source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    lent.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(lent.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(lent.source, lent.destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     let seen: Arc<Mutex<Vec<(i64, i32)>>> = Arc::default();
     let told = Arc::clone(&seen);
@@ -203,11 +203,11 @@ async fn the_last_epoch_is_told_while_idle() {
             .extend(asked.map(|one| (one.fetch_offset, one.last_fetched_epoch)));
         None
     };
-    turn.source
+    lent.source
         .proxy()
         .add(Rule::on(FETCH, Action::AnswerItself(Arc::new(watch))));
     // A session tells what has changed only: all of it is told by the first request of a new one.
-    turn.source.proxy().cut_connections(None);
+    lent.source.proxy().cut_connections(None);
     poll_until("a request that names the partition", async || {
         let found = seen
             .lock()
@@ -233,13 +233,13 @@ async fn the_last_epoch_is_told_while_idle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_set_of_an_old_format_stops_its_partition() {
-    let turn = pair().await;
+    let lent = pair().await;
     let (topic, good) = (unique("topic"), unique("topic-good"));
     for topic in [&topic, &good] {
-        turn.source.create_topic(topic, 1, 1, &[]).await;
-        produce(turn.source, topic, 0, &records(1, 5)).await;
+        lent.source.create_topic(topic, 1, 1, &[]).await;
+        produce(lent.source, topic, 0, &records(1, 5)).await;
     }
-    let mut daemon = start(turn.source, turn.destination, &[&topic, &good]);
+    let mut daemon = start(lent.source, lent.destination, &[&topic, &good]);
     for topic in [&topic, &good] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
@@ -269,15 +269,15 @@ async fn a_message_set_of_an_old_format_stops_its_partition() {
             }
         }
     });
-    turn.source
+    lent.source
         .proxy()
         .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(old)))
         .await;
-    produce(turn.source, &topic, 0, &[TestRecord::new("k", "old times")]).await;
-    produce(turn.source, &good, 0, &records(2, 5)).await;
+    produce(lent.source, &topic, 0, &[TestRecord::new("k", "old times")]).await;
+    produce(lent.source, &good, 0, &records(2, 5)).await;
     wait_failed(&mut daemon, &topic, 0, &["offset 5", "record format 1"]).await;
-    assert_eq!(end_of(turn.destination, &topic).await, 5);
-    arrives(turn.source, turn.destination, &[&good]).await;
+    assert_eq!(end_of(lent.destination, &topic).await, 5);
+    arrives(lent.source, lent.destination, &[&good]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,19 +326,19 @@ async fn a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_be() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_destination_that_forgets_producers_gets_every_record_once() {
-    let turn = pair().await;
+    let lent = pair().await;
     let topic = unique("topic");
-    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    lent.source.create_topic(&topic, 1, 1, &[]).await;
     let producer = Producer::new(
-        &turn.source.direct_bootstrap(),
+        &lent.source.direct_bootstrap(),
         &ProducerOptions::default().idempotent(),
     )
     .await;
     producer.produce(&topic, 0, &records(1, 5)).await;
-    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    let mut daemon = start(lent.source, lent.destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     // Until the broker has forgotten us.
-    let leader = turn.destination.internal_address(1);
+    let leader = lent.destination.internal_address(1);
     poll_until("the producer is forgotten", async || {
         let known = known_producers(leader, &topic).await?;
         if known == 0 {
@@ -349,7 +349,7 @@ async fn a_destination_that_forgets_producers_gets_every_record_once() {
     })
     .await;
     producer.produce(&topic, 0, &records(2, 5)).await;
-    arrives(turn.source, turn.destination, &[&topic]).await;
+    arrives(lent.source, lent.destination, &[&topic]).await;
     let refused = [("code", "OUT_OF_ORDER_SEQUENCE_NUMBER")];
     assert_eq!(
         daemon
@@ -361,13 +361,13 @@ async fn a_destination_that_forgets_producers_gets_every_record_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept() {
-    let turn = pair().await;
+    let lent = pair().await;
     let old = unique("topic");
     let late = unique("topic-late");
     for topic in [&old, &late] {
         // The segments roll at once, so that there is something to delete.
         let configs = [("retention.ms", "-1"), ("segment.ms", "1000")];
-        turn.source.create_topic(topic, 1, 1, &configs).await;
+        lent.source.create_topic(topic, 1, 1, &configs).await;
         let dated: Vec<_> = (0..10)
             .map(|index| TestRecord {
                 timestamp: Some(980_000_000_000 + index * 5_000),
@@ -375,11 +375,11 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
             })
             .collect();
         for record in dated {
-            produce(turn.source, topic, 0, &[record]).await;
+            produce(lent.source, topic, 0, &[record]).await;
         }
     }
-    trim(turn.source, &late, 4).await;
-    let mut daemon = start(turn.source, turn.destination, &[&old, &late]);
+    trim(lent.source, &late, 4).await;
+    let mut daemon = start(lent.source, lent.destination, &[&old, &late]);
     for topic in [&old, &late] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
@@ -387,8 +387,8 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
     // nothing else tells.
     let scans = Duration::from_secs(4);
     tokio::time::sleep(scans).await;
-    arrives(turn.source, turn.destination, &[&old, &late]).await;
-    let start = ends(&turn.destination.bootstrap(), &old, "read_committed").await[&0].0;
+    arrives(lent.source, lent.destination, &[&old, &late]).await;
+    let start = ends(&lent.destination.bootstrap(), &old, "read_committed").await[&0].0;
     assert_eq!(start, 0);
     let status = daemon.status().await.unwrap();
     assert!(is_in(&status, &old, 0, "MIRRORING"));
@@ -396,11 +396,11 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() {
-    let turn = pair().await;
+    let lent = pair().await;
     let topic = unique("trailing");
-    turn.source.create_topic(&topic, 1, 1, &[]).await;
-    produce(turn.source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    lent.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(lent.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(lent.source, lent.destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     // The source's log has no batch at offsets 10 to 14, as after a compaction.
     let cleaned = on_fetch_answer(|answer| {
@@ -420,13 +420,13 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
             partition.records.take_if(|records| records.is_empty());
         }
     });
-    turn.source
+    lent.source
         .proxy()
         .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(cleaned)))
         .await;
     let ends_at = async |offset: i64| {
         poll_until("the end of the copy", async || {
-            let end = end_of(turn.destination, &topic).await;
+            let end = end_of(lent.destination, &topic).await;
             if end == offset {
                 Ok(())
             } else {
@@ -435,7 +435,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
         })
         .await;
     };
-    produce(turn.source, &topic, 0, &records(2, 5)).await;
+    produce(lent.source, &topic, 0, &records(2, 5)).await;
     // An empty answer does not prove that an offset has no record.
     daemon
         .wait_until("the missing batch is reported", |status| {
@@ -443,9 +443,9 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
         })
         .await;
     ends_at(10).await;
-    produce(turn.source, &topic, 0, &records(3, 5)).await;
+    produce(lent.source, &topic, 0, &records(3, 5)).await;
     ends_at(20).await;
-    let (end, seen) = content(turn.destination, &topic).await;
+    let (end, seen) = content(lent.destination, &topic).await;
     assert_eq!((end, seen.len()), (20, 15));
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
 }
@@ -456,9 +456,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
-        let turn = proxied_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = proxied_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 90)).await;
@@ -491,9 +491,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn leaders_move_without_data_and_an_unclean_one_replaces_records() {
-        let turn = three_sources().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = three_sources().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let moved = unique("topic");
         let topic = unique("topic");
         source.create_topic(&moved, 1, 3, &[]).await;

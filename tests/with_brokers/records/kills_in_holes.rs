@@ -192,9 +192,9 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn destination_leaders_killed_under_transactions() {
-        let turn = three_destinations().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = three_destinations().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topics = [unique("acks-leader"), unique("acks-all")];
         let stop = Arc::new(AtomicBool::new(false));
         let mut daemons = Vec::new();

@@ -34,9 +34,9 @@ async fn lines(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("renamed");
     let copy = format!("eu.{topic}");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, done, planned};
-use crate::support::pairs::{Kind, Turn, take_turn};
+use crate::support::pairs::{Kind, LentPair, borrow_pair};
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::records;
@@ -70,7 +70,7 @@ pub(crate) fn read(topic: &str, user: &str) -> Rule {
 
 /// A pair with authorizers and no rules, for one test at a time. On the destination's clients'
 /// listener the user `mirror` logs in, on the plain one everybody is a super user.
-pub(crate) async fn guarded_pair() -> Turn {
+pub(crate) async fn guarded_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let options = |name| {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -83,12 +83,12 @@ pub(crate) async fn guarded_pair() -> Turn {
         client_protocol: "SASL_PLAINTEXT".into(),
         ..options("acls-destination")
     });
-    let turn = take_turn(&KIND, source, destination).await;
-    for cluster in [turn.source, turn.destination] {
+    let lent = borrow_pair(&KIND, source, destination).await;
+    for cluster in [lent.source, lent.destination] {
         delete(cluster, None).await;
         wait_rules(cluster, &[]).await;
     }
-    turn
+    lent
 }
 
 fn text(value: &str) -> StrBytes {
@@ -233,9 +233,9 @@ async fn mirrored(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let [first, second] = ["acls-first", "acls-second"].map(unique);
     for topic in [&first, &second] {
         source.create_topic(topic, 1, 1, &[]).await;
@@ -309,9 +309,9 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let on_t = [
         rule((TOPIC, "t", LITERAL), "u1", "*", ALL, ALLOW),
         rule((TOPIC, "t", LITERAL), "u4", "10.1.2.3", WRITE, DENY),
@@ -368,9 +368,9 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destinations_own() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let [one, two, three] = ["one", "two", "three"].map(|topic| read(topic, "u"));
     // The destination has one already that the source has, too.
     let both = read("both", "u");

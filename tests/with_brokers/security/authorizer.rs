@@ -196,8 +196,8 @@ async fn assert_equal_decisions(kafka: &KafkaCluster, without_acl: Decision) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_decision_is_that_of_a_broker() {
-    let turn = guarded_pair().await;
-    assert_equal_decisions(turn.destination, Decision::Denied).await;
+    let lent = guarded_pair().await;
+    assert_equal_decisions(lent.destination, Decision::Denied).await;
 }
 
 /// For `tests/run full`: the test starts a cluster.

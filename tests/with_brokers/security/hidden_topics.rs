@@ -45,8 +45,8 @@ async fn wait_findings(daemon: &mut Daemon, wanted: &[String]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hidden_name_is_an_obstacle_and_a_pattern_with_hidden_names_is_not_checked() {
     // Only the second cluster of this pair has a login.
-    let turn = guarded_pair().await;
-    let (source, destination) = (turn.destination, turn.source);
+    let lent = guarded_pair().await;
+    let (source, destination) = (lent.destination, lent.source);
     let [seen, named, stem] = ["seen", "named", "pattern"].map(unique);
     source.create_topic(&seen, 1, 1, &[]).await;
     let rights = [

@@ -135,10 +135,10 @@ async fn wait_until_content(file: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
-    let turn = acls::guarded_pair().await;
+    let lent = acls::guarded_pair().await;
     // Only this cluster has a login.
-    let guarded = turn.destination;
-    let open = turn.source;
+    let guarded = lent.destination;
+    let open = lent.source;
     let topic = unique("pasted");
     let group = unique("pasted-group");
     guarded.create_topic(&topic, 1, 1, &[]).await;
@@ -212,7 +212,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn every_job_has_the_rights_that_check_asks_for_and_is_right_whatever_is_killed_or_frozen()
      {
-        let _turn = quotas::TURN.lock().await;
+        let _lent = quotas::TURN.lock().await;
         let authority = Authority::new("jobs");
         let side = async |name: &str| {
             let cluster = connections::cluster(name, "SASL_SSL", |options| {

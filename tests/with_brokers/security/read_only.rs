@@ -99,9 +99,9 @@ async fn is_shown_denied(daemon: &mut Daemon, topic: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("denied");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
@@ -175,9 +175,9 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_denied_by_who_would_be_denied_too() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("ordinary");
     source.create_topic(&topic, 1, 1, &[]).await;
     let everything = [
@@ -259,9 +259,9 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_kill_leaves_a_rule_and_an_operators_stays() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let mut dice = StdRng::seed_from_u64(seed());
     let [free, own] = ["free", "own"].map(unique);
     let operators = deny(&own);
@@ -322,9 +322,9 @@ fn reconfigure_to_recreate(daemon: &mut Daemon) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_file_lifts_and_denies() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let [stays, goes] = ["stays", "goes"].map(unique);
     for topic in [&stays, &goes] {
         source.create_topic(topic, 1, 1, &[]).await;
@@ -361,9 +361,9 @@ async fn another_file_lifts_and_denies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
-    let turn = guarded_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     // The topic of the runbook.
     let topic = "orders";
     source.create_topic(topic, 1, 1, &[]).await;

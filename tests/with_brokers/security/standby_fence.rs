@@ -44,9 +44,9 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_source() {
-    let turn = guarded_pair().await;
-    let active = turn.source;
-    let standby = turn.destination;
+    let lent = guarded_pair().await;
+    let active = lent.source;
+    let standby = lent.destination;
     let topic = unique("first-standby");
     let mut daemon = fenced_copy(active, standby, &topic).await;
 
@@ -73,9 +73,9 @@ async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
-    let turn = guarded_pair().await;
-    let active = turn.source;
-    let standby = turn.destination;
+    let lent = guarded_pair().await;
+    let active = lent.source;
+    let standby = lent.destination;
     let topic = unique("by-hand");
     let mut daemon = fenced_copy(active, standby, &topic).await;
     end(&mut daemon).await;

@@ -47,9 +47,9 @@ fn copier_login(table: &str, directory: &Path) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
-    let turn = guarded_pair().await;
-    let home = turn.destination;
-    let standby = turn.source;
+    let lent = guarded_pair().await;
+    let home = lent.destination;
+    let standby = lent.source;
     let topic = unique("fenced");
     home.create_topic(&topic, 1, 1, &[]).await;
     add_copier(home, &topic).await;
@@ -153,9 +153,9 @@ async fn switch_as_super_user(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_of_a_super_user_keeps_the_fence() {
-    let turn = guarded_pair().await;
-    let home = turn.destination;
-    let standby = turn.source;
+    let lent = guarded_pair().await;
+    let home = lent.destination;
+    let standby = lent.source;
     let topic = unique("fenced-super");
     let (_forth, mut back) = switch_as_super_user(home, standby, &topic).await;
 
@@ -168,9 +168,9 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keeps_the_fence() {
-    let turn = guarded_pair().await;
-    let home = turn.destination;
-    let at_standby = turn.source.direct_bootstrap();
+    let lent = guarded_pair().await;
+    let home = lent.destination;
+    let at_standby = lent.source.direct_bootstrap();
     let directory = tempfile::tempdir().unwrap();
     let copier = copier_login("mirror.source", directory.path());
 
@@ -198,7 +198,7 @@ async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keep
         )
         .await;
         create(
-            turn.source,
+            lent.source,
             &[rule((TOPIC, &topic, LITERAL), "*", "*", WRITE, ALLOW)],
         )
         .await;
@@ -212,9 +212,9 @@ async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keep
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
-    let turn = guarded_pair().await;
-    let active = turn.source;
-    let standby = turn.destination;
+    let lent = guarded_pair().await;
+    let active = lent.source;
+    let standby = lent.destination;
     let topic = unique("opened");
     active.create_topic(&topic, 1, 1, &[]).await;
     produce(active, &topic, 0, &records(1, 10)).await;
@@ -245,10 +245,10 @@ async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_of_a_super_user_reports_the_removal_of_its_fence() {
-    let turn = guarded_pair().await;
-    let home = turn.destination;
+    let lent = guarded_pair().await;
+    let home = lent.destination;
     let topic = unique("opened-super");
-    let (_forth, back) = switch_as_super_user(home, turn.source, &topic).await;
+    let (_forth, back) = switch_as_super_user(home, lent.source, &topic).await;
 
     delete(home, Some(&deny(&topic))).await;
     back.wait_logged(&["WARN", "was removed outside truemirror", &topic])

@@ -437,9 +437,9 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("started-early");
     source
         .create_topic(&topic, 1, 1, &[("retention.ms", "86400000")])

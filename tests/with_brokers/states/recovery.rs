@@ -512,8 +512,8 @@ async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_cluster_under_the_sources_address_halts_the_mirror() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
+    let lent = proxied_pair().await;
+    let source = lent.source;
     let (other, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -699,9 +699,9 @@ async fn wait_attempt(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let prefix = unique("topic");
     let topic = format!("{prefix}-damaged");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -791,9 +791,9 @@ where
 #[tokio::test(flavor = "multi_thread")]
 async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
     const COUNTED_FOR: Duration = Duration::from_secs(3);
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let prefix = unique("topic");
     let answers: [(i16, Replace); 2] = [
         (
@@ -840,9 +840,9 @@ async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_that_are_stopped_together_write_their_fences_together() {
     const PARTITIONS: i32 = 40;
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("together");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
@@ -958,9 +958,9 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_source_that_is_away_for_a_while_fails_nothing() {
         const PARTITIONS: i32 = 4;
-        let turn = proxied_pair().await;
-        let source = turn.source;
-        let destination = turn.destination;
+        let lent = proxied_pair().await;
+        let source = lent.source;
+        let destination = lent.destination;
         let topics = [unique("away-one"), unique("away-other")];
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         for topic in &names {

@@ -62,13 +62,13 @@ async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted
 #[tokio::test]
 async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
     const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-    let turn = proxied_pair().await;
+    let lent = proxied_pair().await;
     let topic = unique("refused-state");
     // The source's state topic has a single reader. With a record in it, the broker answers at
     // once.
     let state = state_topic(&[&topic]);
-    make_state_topic(turn.source, &state, 1, &[]).await;
-    produce(turn.source, &state, 0, &records(1, 1)).await;
+    make_state_topic(lent.source, &state, 1, &[]).await;
+    produce(lent.source, &state, 0, &records(1, 1)).await;
     let refuse = on_fetch_answer(|answer| {
         for partition in answer
             .responses
@@ -78,11 +78,11 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
             partition.error_code = TOPIC_AUTHORIZATION_FAILED;
         }
     });
-    let proxy = turn.source.proxy();
+    let proxy = lent.source.proxy();
     proxy.add(Rule::on(FETCH, Action::ReplaceAnswer(refuse)));
     proxy.reset_counts();
     let begun = Instant::now();
-    let _daemon = start(turn.source, turn.destination, &[&topic]);
+    let _daemon = start(lent.source, lent.destination, &[&topic]);
     let fetches = poll_until("ten fetches", async || {
         let fetches = proxy.requests(FETCH);
         (fetches >= 10).then_some(fetches).ok_or_else(String::new)

@@ -81,9 +81,9 @@ async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("hosts");
     let single = unique("single");
     let plain = unique("plain");

@@ -120,9 +120,9 @@ async fn freeze(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_source_broker_delays_only_its_own_partitions() {
-    let turn = three_sources().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_sources().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic: &'static str = Box::leak(unique("frozen").into_boxed_str());
     // One replica each: nobody takes over.
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
@@ -131,9 +131,9 @@ async fn a_frozen_source_broker_delays_only_its_own_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_destination_broker_starves_no_other() {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic: &'static str = Box::leak(unique("frozen").into_boxed_str());
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     freeze(source, destination, destination, topic).await;

@@ -149,9 +149,9 @@ async fn end_of(cluster: &KafkaCluster, topic: &'static str, partition: i32) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn destination_leaders_killed_and_moved() {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = topic("leaders");
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     kill_leaders(source, destination, destination, topic).await;
@@ -160,9 +160,9 @@ async fn destination_leaders_killed_and_moved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_leaders_killed_and_moved() {
-    let turn = three_sources().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_sources().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = topic("leaders");
     source.create_topic(topic, PARTITIONS, 3, &[]).await;
     kill_leaders(source, destination, source, topic).await;

@@ -17,9 +17,9 @@ use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 #[tokio::test(flavor = "multi_thread")]
 async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
     let width: i32 = scaled(40, 200);
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topics: Vec<String> = ["live", "dead", "restarted"]
         .iter()
         .map(|name| unique(name))

@@ -30,9 +30,9 @@ fn alter(mut batches: &mut [u8], text: &[u8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_record_that_is_another_than_the_sources_is_found() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("verified");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 2_500)).await;

@@ -81,7 +81,7 @@ pub enum WaitCause {
     ActiveHere,
     Conflict,
     /// Both clusters have the topic, and no record says which is the original.
-    Undecided,
+    NoActiveCluster,
     /// The source has only the copy of a topic that was deleted at the destination.
     Deleted,
     /// Only the source has this new topic, and new topics belong to the destination.
@@ -95,7 +95,7 @@ impl WaitCause {
     pub fn needs_operator(self) -> bool {
         matches!(
             self,
-            Self::Conflict | Self::Undecided | Self::Deleted | Self::OnlyAtStandby
+            Self::Conflict | Self::NoActiveCluster | Self::Deleted | Self::OnlyAtStandby
         )
     }
 
@@ -682,7 +682,7 @@ impl<'s> Topic<'s> {
             && self.facts.destination.stopped_before_deletion.is_some()
             && destination != Log::Absent;
         if has_lost_turns || ours.phase == Phase::Adding {
-            return Act::Wait(WaitCause::Undecided);
+            return Act::Wait(WaitCause::NoActiveCluster);
         }
 
         if ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
@@ -696,7 +696,7 @@ impl<'s> Topic<'s> {
     /// from a topic. So do records at the destination, because this site may have lost its command.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
-            Act::Wait(WaitCause::Undecided)
+            Act::Wait(WaitCause::NoActiveCluster)
         } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
             Act::Wait(WaitCause::ActiveHere)
         } else if pair.new_direction == Direction::Source {
@@ -711,7 +711,7 @@ impl<'s> Topic<'s> {
     fn copy_unless_written(&self) -> Act {
         match self.facts.destination.log.is_written() {
             Some(false) => Act::Copy,
-            Some(true) => Act::Wait(WaitCause::Undecided),
+            Some(true) => Act::Wait(WaitCause::NoActiveCluster),
             None => Act::Wait(WaitCause::LogUnread),
         }
     }
@@ -731,7 +731,7 @@ impl<'s> Topic<'s> {
         let destination = self.facts.destination.log;
 
         if self.has_unrelated_source() {
-            return Act::Wait(WaitCause::Undecided);
+            return Act::Wait(WaitCause::NoActiveCluster);
         }
         // A pair that does not name this mirror begins its turns by hand, so this mirror takes only
         // its first turn by itself.
@@ -753,7 +753,7 @@ impl<'s> Topic<'s> {
             {
                 Act::Claim
             }
-            _ => Act::Wait(WaitCause::Undecided),
+            _ => Act::Wait(WaitCause::NoActiveCluster),
         }
     }
 
@@ -781,12 +781,14 @@ impl<'s> Topic<'s> {
         match direction {
             Direction::Conflict if is_only_at_source => Act::Wait(WaitCause::OnlyAtStandby),
             Direction::Conflict => Act::Wait(WaitCause::Conflict),
-            _ if is_written.source && is_written.destination => Act::Wait(WaitCause::Undecided),
+            _ if is_written.source && is_written.destination => {
+                Act::Wait(WaitCause::NoActiveCluster)
+            }
 
             Direction::Source if !is_written.destination && !pair.may_have_lost_command => {
                 Act::Claim
             }
-            Direction::Source => Act::Wait(WaitCause::Undecided),
+            Direction::Source => Act::Wait(WaitCause::NoActiveCluster),
 
             // A switch of all topics takes the topics along that would otherwise stay behind.
             Direction::Destination if is_only_at_source => {
@@ -796,7 +798,7 @@ impl<'s> Topic<'s> {
                     Act::Wait(WaitCause::OnlyAtStandby)
                 }
             }
-            Direction::Destination if is_written.source => Act::Wait(WaitCause::Undecided),
+            Direction::Destination if is_written.source => Act::Wait(WaitCause::NoActiveCluster),
             Direction::Destination => Act::Wait(WaitCause::ActiveHere),
 
             Direction::Open if is_written.source || is_only_at_source => Act::Claim,

@@ -4,7 +4,7 @@
 use Act::Wait;
 
 use super::WaitCause::{
-    ActiveHere, Deleted, Empty, LogUnread, OnlyAtStandby, PairUnread, TheirTurn, Undecided,
+    ActiveHere, Deleted, Empty, LogUnread, NoActiveCluster, OnlyAtStandby, PairUnread, TheirTurn,
 };
 use super::*;
 use crate::failback::direction::topic_after_command;
@@ -129,8 +129,8 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
 
     let rows = [
         (NeverRan, None, None, only_source, Act::Claim),
-        (NeverRan, None, None, both, Wait(Undecided)),
-        (Mutual, None, None, both, Wait(Undecided)),
+        (NeverRan, None, None, both, Wait(NoActiveCluster)),
+        (Mutual, None, None, both, Wait(NoActiveCluster)),
         (Mutual, None, Some(&running), only_source, Wait(TheirTurn)),
         (Mutual, None, Some(&second), both, Act::Claim),
         (Mutual, Some(&first), None, both, Wait(ActiveHere)),
@@ -139,7 +139,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
             Some(&first),
             None,
             [log(NEW, true), both[1]],
-            Wait(Undecided),
+            Wait(NoActiveCluster),
         ),
         (
             Mutual,
@@ -158,7 +158,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
             None,
             Some(&second),
             new_destination,
-            Wait(Undecided),
+            Wait(NoActiveCluster),
         ),
         (
             Mutual,
@@ -168,7 +168,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
             Wait(LogUnread),
         ),
         (Mutual, Some(&added), None, only_source, Act::Copy),
-        (Mutual, Some(&added), None, both, Wait(Undecided)),
+        (Mutual, Some(&added), None, both, Wait(NoActiveCluster)),
         (Mutual, Some(&added), Some(&running), both, Wait(TheirTurn)),
         (Unreadable, Some(&running), None, both, Act::Copy),
         (Unreadable, None, None, only_source, Wait(PairUnread)),
@@ -182,7 +182,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
             Wait(ActiveHere),
         ),
         (OtherCluster, None, None, only_source, Act::Copy),
-        (OtherCluster, None, None, both, Wait(Undecided)),
+        (OtherCluster, None, None, both, Wait(NoActiveCluster)),
     ];
     for (row, (link, ours, theirs, [source, destination], wanted)) in rows.into_iter().enumerate() {
         let topic = with_logs(facts(ours.cloned(), theirs.cloned()), source, destination);
@@ -191,7 +191,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
 
     let mut lost = facts(None, Some(second));
     lost.destination.stopped_before_deletion = Some(DESTINATION);
-    assert_eq!(plan_topic(Mutual, lost).act, Wait(Undecided));
+    assert_eq!(plan_topic(Mutual, lost).act, Wait(NoActiveCluster));
 }
 
 #[test]
@@ -326,7 +326,10 @@ fn a_way_back_does_not_begin_with_a_topic_that_no_record_knows() {
         desired: DesiredState::Stopped,
         ..copying(1)
     };
-    for (theirs, wanted) in [(stopped_there(1), Act::Claim), (unheld, Wait(Undecided))] {
+    for (theirs, wanted) in [
+        (stopped_there(1), Act::Claim),
+        (unheld, Wait(NoActiveCluster)),
+    ] {
         assert_eq!(
             plan_topic(Link::Mutual, facts(None, Some(theirs))).act,
             wanted
@@ -343,7 +346,7 @@ fn a_later_command_for_all_topics_overrides_that_for_a_topic_which_its_site_lack
     );
     topic.source.commands = Some(command(0, 5, None));
 
-    for (accepted_ms, wanted) in [(4, Act::Claim), (5, Wait(Undecided))] {
+    for (accepted_ms, wanted) in [(4, Act::Claim), (5, Wait(NoActiveCluster))] {
         let snapshot = Snapshot {
             source_commands: Some(command(0, accepted_ms, None)),
             destination_commands: Some(command(0, 9, Some(accepted_ms))),
@@ -410,13 +413,17 @@ fn a_new_topic_follows_the_last_command_for_all_topics() {
             [Act::Claim, Wait(OnlyAtStandby), Act::Claim],
         ),
         (empty, empty, [Act::Claim, Wait(ActiveHere), Wait(Empty)]),
-        (written, empty, [Act::Claim, Wait(Undecided), Act::Claim]),
+        (
+            written,
+            empty,
+            [Act::Claim, Wait(NoActiveCluster), Act::Claim],
+        ),
         (
             empty,
             written,
-            [Wait(Undecided), Wait(ActiveHere), Wait(ActiveHere)],
+            [Wait(NoActiveCluster), Wait(ActiveHere), Wait(ActiveHere)],
         ),
-        (written, written, [Wait(Undecided); 3]),
+        (written, written, [Wait(NoActiveCluster); 3]),
     ] {
         let act = |direction| {
             let promoted = |side| (direction == side).then(|| command(0, 10, None));
@@ -672,7 +679,7 @@ fn a_site_that_has_lost_its_records_does_not_claim_its_empty_topics() {
     assert_eq!(plan(&after_failover).topics["t"].act, Act::Claim);
 
     after_failover.state_topics.destination = StateTopic::Replaced;
-    assert_eq!(plan(&after_failover).topics["t"].act, Wait(Undecided));
+    assert_eq!(plan(&after_failover).topics["t"].act, Wait(NoActiveCluster));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use super::names::{Marks, Names, Run};
-use super::outcome::{BothRights, Doubt, Outcome};
+use super::outcome::{BothRights, Doubt, PermissionChange};
 use super::tally::{CommonLoss, LostRight, Need, Tally};
 use crate::access::acls::{AclRule, Operation};
 
@@ -61,7 +61,7 @@ impl<'a> Client<'a> {
                 .map(|operation| self.judge_use(topics, &run, &rights, operation, tally));
 
             // One finding about a topic is enough.
-            if outcomes.into_iter().all(Outcome::is_safe)
+            if outcomes.into_iter().all(PermissionChange::is_safe)
                 && !rights.is_like_everybody()
                 && let Some(operation) = rights.first_loss(&OTHERS_ON_TOPIC)
             {
@@ -79,9 +79,9 @@ impl<'a> Client<'a> {
         rights: &BothRights<'a>,
         operation: Operation,
         tally: &mut Tally,
-    ) -> Outcome {
+    ) -> PermissionChange {
         let outcome = rights.outcome(operation);
-        if outcome == Outcome::Unused {
+        if outcome == PermissionChange::Unused {
             return outcome;
         }
 
@@ -96,7 +96,7 @@ impl<'a> Client<'a> {
             self.named.push(run.clone());
         }
 
-        if outcome != Outcome::Refused {
+        if outcome != PermissionChange::Refused {
             tally.keep(need, runs);
             if need == Need::Read {
                 self.still_reads.push(run.clone());
@@ -105,18 +105,20 @@ impl<'a> Client<'a> {
 
         let right = || topics.right(self.principal, run, operation);
         match outcome {
-            Outcome::Unused | Outcome::Kept => {}
+            PermissionChange::Unused | PermissionChange::Kept => {}
             // The judgement of `User:*` has this loss.
             _ if rights.is_like_everybody() => {}
-            Outcome::Doubtful(doubt) => {
+            PermissionChange::Doubtful(doubt) => {
                 tally.lose_rights(LostRight::Doubtful(doubt), [right()], runs)
             }
-            Outcome::Refused if own_grants.is_empty() => tally.lose_common_right(CommonLoss {
-                need,
-                right: right(),
-                topics: runs.to_vec(),
-            }),
-            Outcome::Refused => {
+            PermissionChange::Refused if own_grants.is_empty() => {
+                tally.lose_common_right(CommonLoss {
+                    need,
+                    right: right(),
+                    topics: runs.to_vec(),
+                })
+            }
+            PermissionChange::Refused => {
                 tally.lose_rights(self.refusal, narrowed(own_grants, operation), runs);
             }
         }
@@ -185,11 +187,11 @@ impl<'a> Client<'a> {
             let rights = names.rights(self.principal, &run);
             let outcome = rights.outcome(operation);
             let own_grants = rights.own_grants(operation);
-            if outcome == Outcome::Unused || (topics.is_empty() && own_grants.is_empty()) {
+            if outcome == PermissionChange::Unused || (topics.is_empty() && own_grants.is_empty()) {
                 continue;
             }
 
-            if outcome != Outcome::Refused {
+            if outcome != PermissionChange::Refused {
                 found.keeps_one = true;
                 living_grants.extend(own_grants);
             } else if is_named {
@@ -201,9 +203,9 @@ impl<'a> Client<'a> {
                 continue;
             }
             let (doubt, lost_operation) = match outcome {
-                Outcome::Refused => (Doubt::Narrowed, Some(operation)),
-                Outcome::Doubtful(doubt) => (doubt, Some(operation)),
-                Outcome::Kept | Outcome::Unused => {
+                PermissionChange::Refused => (Doubt::Narrowed, Some(operation)),
+                PermissionChange::Doubtful(doubt) => (doubt, Some(operation)),
+                PermissionChange::Kept | PermissionChange::Unused => {
                     (Doubt::OtherOperation, rights.first_loss(other_operations))
                 }
             };

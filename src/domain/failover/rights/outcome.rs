@@ -28,7 +28,7 @@ pub enum Doubt {
 
 /// The fate of an operation in a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum PermissionChange {
     /// The source refuses the operation.
     Unused,
     Kept,
@@ -37,7 +37,7 @@ pub(super) enum Outcome {
     Refused,
 }
 
-impl Outcome {
+impl PermissionChange {
     /// True if a switch takes the operation from no client.
     pub(super) const fn is_safe(self) -> bool {
         matches!(self, Self::Unused | Self::Kept)
@@ -64,25 +64,27 @@ impl<'a> BothRights<'a> {
         }
     }
 
-    pub(super) fn outcome(&self, operation: Operation) -> Outcome {
+    pub(super) fn outcome(&self, operation: Operation) -> PermissionChange {
         let at_source = |origin: &Origin| decide(&self.rights.source, operation, *origin);
         let at_destination = |origin: &Origin| decide(&self.rights.destination, operation, *origin);
 
         let origins = self.origins.iter();
         let used = origins.filter(|origin| at_source(origin) != Decision::Denied);
         let Some(worst) = used.map(at_destination).min() else {
-            return Outcome::Unused;
+            return PermissionChange::Unused;
         };
 
         // A client can have another address after a switch, so a right from any host leaves hope.
         let is_denied = |origin| at_destination(origin) == Decision::Denied;
         match worst {
-            Decision::Allowed if self.needs_network(operation) => Outcome::Doubtful(Doubt::Hosts),
-            Decision::Allowed => Outcome::Kept,
-            _ if !self.rights.source.is_guarded => Outcome::Doubtful(Doubt::OpenSource),
-            Decision::Unknown => Outcome::Doubtful(Doubt::OpenDestination),
-            Decision::Denied if self.origins.iter().all(is_denied) => Outcome::Refused,
-            Decision::Denied => Outcome::Doubtful(Doubt::Hosts),
+            Decision::Allowed if self.needs_network(operation) => {
+                PermissionChange::Doubtful(Doubt::Hosts)
+            }
+            Decision::Allowed => PermissionChange::Kept,
+            _ if !self.rights.source.is_guarded => PermissionChange::Doubtful(Doubt::OpenSource),
+            Decision::Unknown => PermissionChange::Doubtful(Doubt::OpenDestination),
+            Decision::Denied if self.origins.iter().all(is_denied) => PermissionChange::Refused,
+            Decision::Denied => PermissionChange::Doubtful(Doubt::Hosts),
         }
     }
 

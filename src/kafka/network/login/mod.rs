@@ -516,7 +516,7 @@ async fn renew(
     timeout: Duration,
 ) {
     while let Some((connection, secret)) = next_secret(&login, &connection, lifetime).await {
-        let hold = connection.hold();
+        let deferral = connection.defer_requests();
         match login.log_in(&connection, secret, timeout).await {
             Ok(Some(next)) => {
                 debug!(peer = connection.peer(), lifetime = ?next, "login renewed");
@@ -524,13 +524,13 @@ async fn renew(
             }
             Ok(None) => return,
             Err(error) => {
-                // The held requests are not sent: a broker that gets another request instead of a
+                // The deferred requests are not sent: a broker that gets another request instead of a
                 // login closes the connection.
                 connection.poison(LostReason::Login(Arc::new(error)));
                 return;
             }
         }
-        drop(hold);
+        drop(deferral);
     }
 }
 

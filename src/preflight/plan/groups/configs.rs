@@ -11,24 +11,24 @@ use truemirror_kafka::consumer_groups::configs::{find_group_configs, read_group_
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::plan::rows::{Action, Row};
-use crate::survey::{Connected, Pair};
+use crate::survey::{Connected, MirrorClusters};
 
 const WHAT: &str = "group config";
 
 /// One row for each config to set or to remove.
-pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
-    let rows = changes(pair).await;
-    rows.unwrap_or_else(|message| vec![pair.note(WHAT, Action::Unknown, message)])
+pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
+    let rows = changes(clusters).await;
+    rows.unwrap_or_else(|message| vec![clusters.note(WHAT, Action::Unknown, message)])
 }
 
-async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
-    let source = pair.source;
-    let destination = pair.destination;
-    let mirror = pair.mirror.name.as_str().into();
-    let records = pair.states.group_records(&mirror, |_| true);
+async fn changes(clusters: &MirrorClusters<'_>) -> Result<Vec<Row>, String> {
+    let source = clusters.source;
+    let destination = clusters.destination;
+    let mirror = clusters.mirror.name.as_str().into();
+    let records = clusters.states.group_records(&mirror, |_| true);
     let copied = copied_configs(&records);
 
-    let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
+    let is_selected = |group: &str| clusters.mirror.groups.filter.matches(group);
     let copied_groups: Vec<Arc<str>> = copied.keys().cloned().collect();
     let at_source = find_group_configs(
         &source.cluster,
@@ -51,23 +51,23 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
     let at_destination =
         at_destination.map_err(|error| format!("{}: {}", destination.name(), chain(&error)))?;
 
-    let claims = pair.states.group_config_claims(&mirror);
+    let claims = clusters.states.group_config_claims(&mirror);
     let mut rows = Vec::new();
     for (group, values) in at_source {
         let present = at_destination
             .as_ref()
             .and_then(|configs| configs.get(&group));
         match (values, present) {
-            (Err(refusal), _) => rows.push(unreadable_row(pair, source, &group, &refusal)),
+            (Err(refusal), _) => rows.push(unreadable_row(clusters, source, &group, &refusal)),
             (_, Some(Err(refusal))) => {
-                rows.push(unreadable_row(pair, destination, &group, refusal))
+                rows.push(unreadable_row(clusters, destination, &group, refusal))
             }
             (Ok(_), None) => {
                 let message = format!(
                     "{} is older than Kafka 4.0 and does not support group configs",
                     destination.name()
                 );
-                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
+                rows.push(clusters.row(WHAT, &*group, Action::Leave).remark(message));
             }
             (Ok(values), Some(Ok(present))) => {
                 let copied_before = copied.get(&group).cloned().unwrap_or_default();
@@ -77,7 +77,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
                 };
                 let step = group_config_step(&group, configs, &copied_before, &claims);
                 rows.extend(step.changes.into_iter().map(|(key, value)| {
-                    let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
+                    let row = clusters.row(WHAT, format!("{group} {key}"), Action::Set);
                     row.config_change(present.get(&key), value.as_deref())
                 }));
             }
@@ -87,15 +87,20 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
 }
 
 /// The row of a group whose configs a cluster does not show.
-fn unreadable_row(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal) -> Row {
+fn unreadable_row(
+    clusters: &MirrorClusters<'_>,
+    connected: &Connected,
+    group: &str,
+    refusal: &Refusal,
+) -> Row {
     let message = format!("on the {}: {refusal}", connected.cluster.side());
     if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
-        return pair.row(WHAT, group, Action::Unknown).remark(message);
+        return clusters.row(WHAT, group, Action::Unknown).remark(message);
     }
 
     let command = connected
         .tools
         .grant(&["DescribeConfigs"], &["--group", group]);
-    let row = pair.row(WHAT, group, Action::Leave);
+    let row = clusters.row(WHAT, group, Action::Leave);
     row.remark(format!("{message}; {command}"))
 }

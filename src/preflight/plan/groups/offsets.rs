@@ -20,7 +20,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::plan::rows::{Action, Row};
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{Connected, Pair};
+use crate::survey::{Connected, MirrorClusters};
 
 pub(super) const WHAT: &str = "group offsets";
 
@@ -77,7 +77,7 @@ impl Commits {
 /// has the topics whose commits `run` inherits, with the new ends of their partitions. `run`
 /// deletes the topics in `deleted`.
 pub(super) async fn rows(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     topics: &MirrorTopics,
     mut inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     deleted: &BTreeSet<Arc<str>>,
@@ -86,10 +86,10 @@ pub(super) async fn rows(
         offsets: mut groups,
         shares,
         mut rows,
-    } = at_source(pair, topics).await;
+    } = at_source(clusters, topics).await;
 
-    let mirror = pair.mirror.name.as_str().into();
-    let records = pair.states.group_records(&mirror, |_| true);
+    let mirror = clusters.mirror.name.as_str().into();
+    let records = clusters.states.group_records(&mirror, |_| true);
     for (topic, ends) in inherited_topics(&records) {
         keep_lower(inherited.entry(topic).or_default(), &ends);
     }
@@ -100,14 +100,14 @@ pub(super) async fn rows(
     }
 
     let is_needed = |group: &str| any_goes_back || groups.contains_key(group);
-    let response = at_destination(pair.destination, is_needed).await;
+    let response = at_destination(clusters.destination, is_needed).await;
     let AtDestination {
         groups: mut destination_groups,
         knows_shares,
     } = match response {
         Ok(response) => response,
         Err(message) => {
-            rows.push(pair.note(WHAT, Action::Unknown, message));
+            rows.push(clusters.note(WHAT, Action::Unknown, message));
             return rows;
         }
     };
@@ -115,8 +115,11 @@ pub(super) async fn rows(
     if !knows_shares {
         for group in shares {
             if groups.remove(&group).is_some() {
-                let message = format!("{} does not support share groups", pair.destination.name());
-                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
+                let message = format!(
+                    "{} does not support share groups",
+                    clusters.destination.name()
+                );
+                rows.push(clusters.row(WHAT, &*group, Action::Leave).remark(message));
             }
         }
     }
@@ -128,17 +131,17 @@ pub(super) async fn rows(
         offsets.retain(|name, _| !deleted.contains(&name.topic));
     }
 
-    let copies = existing_copies(pair, &groups, &destination_groups, &inherited, deleted);
-    let destination = pair.destination;
+    let copies = existing_copies(clusters, &groups, &destination_groups, &inherited, deleted);
+    let destination = clusters.destination;
     let (logs, silent_leaders) =
         logs(&destination.cluster, copies.clone(), destination.time_limit).await;
     for (leader, error) in silent_leaders {
         let message = format!(
             "end offsets on broker {leader} of {}: {}",
-            pair.destination.name(),
+            clusters.destination.name(),
             chain(&error)
         );
-        rows.push(pair.note(WHAT, Action::Unknown, message));
+        rows.push(clusters.note(WHAT, Action::Unknown, message));
     }
 
     // Skip existing partitions whose log end is unknown.
@@ -160,7 +163,7 @@ pub(super) async fn rows(
     };
     rows.extend(groups.iter().filter_map(|(group, offsets)| {
         let destination = destination_groups.get(group);
-        group_row(&pair.mirror.name, group, offsets, destination, &commits)
+        group_row(&clusters.mirror.name, group, offsets, destination, &commits)
     }));
     rows
 }
@@ -168,14 +171,14 @@ pub(super) async fn rows(
 /// The sorted partitions whose ends matter: those with a commit at the source, and those of
 /// inherited topics with a commit at the destination. Each has a copy that `run` keeps.
 fn existing_copies(
-    pair: &Pair<'_>,
+    clusters: &MirrorClusters<'_>,
     at_source: &BTreeMap<Arc<str>, Offsets>,
     at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     inherited: &BTreeMap<Arc<str>, OffsetsByPartition>,
     deleted: &BTreeSet<Arc<str>>,
 ) -> Vec<TopicPartition> {
     let has_copy = |name: &&TopicPartition| {
-        let topic = pair.destination.listing.topics.get(&name.topic);
+        let topic = clusters.destination.listing.topics.get(&name.topic);
         !deleted.contains(&name.topic)
             && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
     };
@@ -195,13 +198,13 @@ fn existing_copies(
     copies
 }
 
-async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
-    if !pair.mirror.groups.sync {
+async fn at_source(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> AtSource {
+    if !clusters.mirror.groups.sync {
         return AtSource::default();
     }
 
-    let connected = pair.source;
-    let is_selected = |group: &str| pair.mirror.groups.filter.matches(group);
+    let connected = clusters.source;
+    let is_selected = |group: &str| clusters.mirror.groups.filter.matches(group);
     let listing = GroupListing::read(
         &connected.cluster,
         &is_selected,
@@ -217,7 +220,9 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
     let mut groups = AtSource::default();
     if let Err(error) = listing.coverage {
         let message = format!("on {}, {error}", connected.name());
-        groups.rows.push(pair.note(WHAT, Action::Unknown, message));
+        groups
+            .rows
+            .push(clusters.note(WHAT, Action::Unknown, message));
     }
     for (broker, response) in listing.by_broker {
         let response = match response {
@@ -225,10 +230,12 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
             Err(error) => {
                 let message = format!(
                     "groups of broker {broker} of {}: {}",
-                    pair.source.name(),
+                    clusters.source.name(),
                     chain(&error)
                 );
-                groups.rows.push(pair.note(WHAT, Action::Unknown, message));
+                groups
+                    .rows
+                    .push(clusters.note(WHAT, Action::Unknown, message));
                 continue;
             }
         };
@@ -242,12 +249,12 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                     }
                 }
                 Err(code) => {
-                    let mut remark = format!("on {}: {code}", pair.source.name());
+                    let mut remark = format!("on {}: {code}", clusters.source.name());
                     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
                         let command = connected.tools.grant(&["Describe"], &["--group", &group]);
                         remark = format!("{remark}; {command}");
                     }
-                    let row = pair.row(WHAT, &*group, Action::Unknown);
+                    let row = clusters.row(WHAT, &*group, Action::Unknown);
                     groups.rows.push(row.remark(remark));
                 }
             }

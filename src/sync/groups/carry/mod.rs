@@ -194,7 +194,7 @@ impl Carrier {
             .update(context, scope, &commits, &at_destination, stats)
             .await;
         let logs = self.originals.logs_of_originals(equal_logs);
-        hold_back(commit_wait, &mut commits, &at_destination, &logs, stats);
+        delay(commit_wait, &mut commits, &at_destination, &logs, stats);
         commit_wait.record(context).await?;
 
         let changes = record_changes(&carried, &commits, &at_destination);
@@ -321,7 +321,7 @@ impl Carrier {
 }
 
 /// Replaces the commits that must wait, and drops those that the destination has then.
-fn hold_back(
+fn delay(
     commit_wait: &mut CommitWait,
     commits: &mut OffsetsByGroup,
     at_destination: &DestinationGroups,
@@ -332,7 +332,7 @@ fn hold_back(
         let Some(current) = at_destination.get(group).map(|current| &current.offsets) else {
             return false;
         };
-        commit_wait.hold_back(group, offsets, current, logs, stats);
+        commit_wait.delay(group, offsets, current, logs, stats);
         offsets.retain(|name, commit| current.get(name) != Some(commit));
         !offsets.is_empty()
     });

@@ -17,8 +17,8 @@ use crate::support::steps::{arrives, produce, stop_and_time, wait_in};
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_truncation_no_group_stays_behind_the_cut() {
     let (source, _) = shared_pair().await;
-    let turn = three_sources().await;
-    let old = turn.source;
+    let lent = three_sources().await;
+    let old = lent.source;
     let topic = unique("cut-groups");
     let names = ["moved", "reset", "only-here", "early", "share", "member"];
     let groups = names.map(|name| format!("{topic}-g-{name}"));
@@ -98,8 +98,8 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_in_records_that_replace_a_lost_tail_is_not_copied() {
     let (_, destination) = shared_pair().await;
-    let turn = three_sources().await;
-    let source = turn.source;
+    let lent = three_sources().await;
+    let source = lent.source;
     let topic = unique("lost-tail");
     let group = unique("lost-tail-g");
     source.create_topic(&topic, 1, 3, &[]).await;

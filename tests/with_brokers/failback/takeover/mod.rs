@@ -129,11 +129,11 @@ async fn cut_some(brokers: &KafkaCluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
-    let turn = three_sources().await;
-    cut_some(turn.source).await;
-    let text = truncating(turn.destination, turn.source, &["none"]);
+    let lent = three_sources().await;
+    cut_some(lent.source).await;
+    let text = truncating(lent.destination, lent.source, &["none"]);
     let file = tempfile::NamedTempFile::new().unwrap();
-    let controller = turn.source.controller();
+    let controller = lent.source.controller();
     for (controllers, found) in [
         (
             &*controller,
@@ -155,8 +155,8 @@ async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_goes_as_a_whole() {
     let (source, _) = shared_pair().await;
-    let turn = three_sources().await;
-    let brokers = turn.source;
+    let lent = three_sources().await;
+    let brokers = lent.source;
     let topic = unique("cut-transaction");
     source.create_topic(&topic, 1, 1, &[]).await;
     brokers.create_topic(&topic, 1, 3, &[]).await;
@@ -196,8 +196,8 @@ async fn a_transaction_goes_as_a_whole() {
 async fn a_pause_before_the_cut_keeps_the_records() {
     const LIST_PARTITION_REASSIGNMENTS: i16 = 46;
     let (source, _) = shared_pair().await;
-    let turn = three_sources().await;
-    let brokers = turn.source;
+    let lent = three_sources().await;
+    let brokers = lent.source;
     let topic = unique("cut-paused");
     source.create_topic(&topic, 1, 1, &[]).await;
     brokers.create_topic(&topic, 1, 3, &[]).await;
@@ -234,8 +234,8 @@ async fn a_pause_before_the_cut_keeps_the_records() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_way_back_rescues_all_records_that_were_never_copied() {
     let (new, _) = shared_pair().await;
-    let turn = three_sources().await;
-    let old = turn.source;
+    let lent = three_sources().await;
+    let old = lent.source;
     for (trimmed, start, rescued_count) in [(new, 12, 5), (old, 15, 0)] {
         let topic = unique("cut-late");
         let lost = failed_over(old, new, &topic, 3).await;

@@ -7,28 +7,28 @@ use crate::support::steps::{trim, wait_config};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cleaner_removes_all_fillers_before_mirroring() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let topic = unique("old-bulk");
     let log = OldLog::changelog(600);
-    turn.source.create_topic(&topic, 2, 1, COMPACTED).await;
-    age(turn.source, &[(&topic, log)]).await;
+    lent.source.create_topic(&topic, 2, 1, COMPACTED).await;
+    age(lent.source, &[(&topic, log)]).await;
 
-    let mut daemon = start(turn.source, turn.destination, &[&topic], "append");
+    let mut daemon = start(lent.source, lent.destination, &[&topic], "append");
     wait_mirroring(&mut [&mut daemon], 2).await;
-    assert_no_filler(turn.destination, &topic, 2, log);
-    assert_holes_cost_nothing(&turn, &topic, 2);
-    assert_copied(&turn, &topic, log).await;
-    wait_config(turn.destination, &topic, "cleanup.policy", "compact,delete").await;
+    assert_no_filler(lent.destination, &topic, 2, log);
+    assert_holes_cost_nothing(&lent, &topic, 2);
+    assert_copied(&lent, &topic, log).await;
+    wait_config(lent.destination, &topic, "cleanup.policy", "compact,delete").await;
     let of = ConfigOf::Topic(topic.clone());
-    let original = turn.source.describe_config(&of).await;
+    let original = lent.source.describe_config(&of).await;
     for key in [
         "segment.ms",
         "min.cleanable.dirty.ratio",
         "min.compaction.lag.ms",
     ] {
-        wait_config(turn.destination, &topic, key, &original[key]).await;
+        wait_config(lent.destination, &topic, key, &original[key]).await;
     }
-    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+    assert_goes_on(&lent, &mut daemon, &[&topic]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

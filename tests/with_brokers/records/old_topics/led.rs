@@ -6,46 +6,46 @@ use crate::support::producer::{Producer, ProducerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_jump_to_their_start_and_keep_their_holes() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let events = unique("old-events");
     let changelog = unique("old-changelog");
-    turn.source.create_topic(&events, 3, 1, &[]).await;
-    turn.source.create_topic(&changelog, 2, 1, COMPACTED).await;
+    lent.source.create_topic(&events, 3, 1, &[]).await;
+    lent.source.create_topic(&changelog, 2, 1, COMPACTED).await;
     let far = OldLog::starting_at(FAR);
     let holes = OldLog::changelog(3_000);
-    age(turn.source, &[(&events, far), (&changelog, holes)]).await;
+    age(lent.source, &[(&events, far), (&changelog, holes)]).await;
 
     let topics = [events.as_str(), changelog.as_str()];
-    let mut daemon = start(turn.source, turn.destination, &topics, "takeover");
+    let mut daemon = start(lent.source, lent.destination, &topics, "takeover");
     wait_mirroring(&mut [&mut daemon], 5).await;
-    assert_copied(&turn, &events, far).await;
-    assert_copied(&turn, &changelog, holes).await;
-    assert_holes_cost_nothing(&turn, &events, 3);
-    assert_holes_cost_nothing(&turn, &changelog, 2);
-    assert_goes_on(&turn, &mut daemon, &topics).await;
+    assert_copied(&lent, &events, far).await;
+    assert_copied(&lent, &changelog, holes).await;
+    assert_holes_cost_nothing(&lent, &events, 3);
+    assert_holes_cost_nothing(&lent, &changelog, 2);
+    assert_goes_on(&lent, &mut daemon, &topics).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_jumps_over_a_gap() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let topic = unique("old-gap");
     let log = OldLog::starting_at(5_000_000_000);
-    let mut daemon = outage(&turn, &topic, "takeover", log).await;
+    let mut daemon = outage(&lent, &topic, "takeover", log).await;
     daemon.start_again();
-    assert_copied(&turn, &topic, log).await;
-    assert_holes_cost_nothing(&turn, &topic, 1);
+    assert_copied(&lent, &topic, log).await;
+    assert_holes_cost_nothing(&lent, &topic, 1);
     let warning = "the source removed these offsets before they were copied";
     daemon.wait_logged(&["WARN", warning]).await;
-    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+    assert_goes_on(&lent, &mut daemon, &[&topic]).await;
 }
 
 /// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an
 /// empty batch.
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_and_aborted_records_stay_holes() {
-    let turn = plain_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = plain_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("old-transactions");
     source.create_topic(&topic, 1, 1, &[]).await;
     let options = ProducerOptions::default().transactional(&unique("id"));
@@ -77,5 +77,5 @@ async fn markers_and_aborted_records_stay_holes() {
         assert!(!batch.control && !batch.transactional, "{batch:?}");
     }
     assert_eq!(visible(&copy), 9);
-    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+    assert_goes_on(&lent, &mut daemon, &[&topic]).await;
 }

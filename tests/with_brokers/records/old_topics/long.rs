@@ -20,10 +20,10 @@ use crate::support::status::{reason, scaled, seed};
 use crate::support::steps::{end_of, reconfigure, stop_and_time, wait_config};
 
 /// A source that may be restarted, and three brokers that may all be killed.
-async fn three_destinations() -> Turn {
+async fn three_destinations() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let three = ClusterOptions::three_brokers("old-three").with("default.replication.factor", "3");
-    take_turn(&KIND, ClusterOptions::new("old-source"), three).await
+    borrow_pair(&KIND, ClusterOptions::new("old-source"), three).await
 }
 
 /// Returns as soon as truemirror is a replica of one of the topics, or has written to one.
@@ -47,9 +47,9 @@ async fn wait_begun(destination: &KafkaCluster, topics: &[&str]) {
 /// Each round copies two new topics, and has a kill up to `window_ms` after the copy has begun.
 /// With full counts 25 kills hit truemirror, and 5 hit a broker or the controller.
 async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let far = OldLog::starting_at(prefix);
     let holes = OldLog::changelog(400);
     let mut rounds = Vec::new();
@@ -88,11 +88,11 @@ async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
         wait_mirroring(&mut [&mut daemon], 4).await;
         assert_no_filler(destination, changelog, 2, holes);
         destination.wait_ready().await;
-        assert_copied(&turn, events, far).await;
-        assert_copied(&turn, changelog, holes).await;
+        assert_copied(&lent, events, far).await;
+        assert_copied(&lent, changelog, holes).await;
         // Without a broker or the controller truemirror may go on with control records.
         if victim == US {
-            assert_holes_cost_nothing(&turn, changelog, 2);
+            assert_holes_cost_nothing(&lent, changelog, 2);
         }
         assert_verified(&daemon).await;
         end(&mut daemon).await;
@@ -111,9 +111,9 @@ async fn kills_during_bulk_fills_lose_nothing_and_show_no_filler() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     // The stop comes long before the end of this log, and mostly in the middle of a hole.
     let topic = unique("old-stopped");
     let log = OldLog {
@@ -153,8 +153,8 @@ async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
-    let turn = plain_pair().await;
-    let source = turn.source;
+    let lent = plain_pair().await;
+    let source = lent.source;
     let options = ClusterOptions::new("old-no-cleaner").with("log.cleaner.enable", "false");
     let destination = &KafkaCluster::start(options).await;
     let topic = unique("old-uncleaned");
@@ -172,32 +172,32 @@ async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_gets_control_records_until_its_reader_leaves() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let topic = unique("old-read");
     let group = unique("reader");
     // Control records would take longer than the test waits.
     let log = OldLog::starting_at(100_000_000);
-    let mut daemon = outage(&turn, &topic, "append", log).await;
-    let reader = member(turn.destination, &group, &topic, "classic").await;
+    let mut daemon = outage(&lent, &topic, "append", log).await;
+    let reader = member(lent.destination, &group, &topic, "classic").await;
 
     daemon.start_again();
     let is_named = |status: &serde_json::Value| reason(status, &topic, 0).contains(&group);
     daemon.wait_until("the reason", is_named).await;
-    let so_far = batches_of_replica(turn.destination, 1, &topic, 0);
+    let so_far = batches_of_replica(lent.destination, 1, &topic, 0);
     assert_eq!(visible(&so_far), 10);
     reader.unsubscribe();
     tokio::task::spawn_blocking(move || drop(reader))
         .await
         .unwrap();
-    assert_copied(&turn, &topic, log).await;
+    assert_copied(&lent, &topic, log).await;
     assert_verified(&daemon).await;
 }
 
 /// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and
 /// starts truemirror again.
-async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> Daemon {
-    let source = turn.source;
-    let destination = turn.destination;
+async fn lose_a_broker_in_a_turn(lent: &LentPair, topic: &str, brokers: &[i32]) -> Daemon {
+    let source = lent.source;
+    let destination = lent.destination;
     source.create_topic(topic, 1, 1, COMPACTED).await;
     let log = OldLog {
         stride: 20,
@@ -229,11 +229,11 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> D
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
-    let turn = three_destinations().await;
+    let lent = three_destinations().await;
     let topic = unique("old-stale");
-    let destination = turn.destination;
-    let mut daemon = lose_a_broker_in_a_turn(&turn, &topic, &[2, 3]).await;
-    arrives(turn.source, destination, &[&topic]).await;
+    let destination = lent.destination;
+    let mut daemon = lose_a_broker_in_a_turn(&lent, &topic, &[2, 3]).await;
+    arrives(lent.source, destination, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
     produce(
         destination,
@@ -257,9 +257,9 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
-    let turn = three_destinations().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = three_destinations().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("old-absent");
     let log = OldLog::changelog(5_000);
     source.create_topic(&topic, 1, 1, COMPACTED).await;
@@ -283,12 +283,12 @@ async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
-    let turn = three_destinations().await;
+    let lent = three_destinations().await;
     let topic = unique("old-alone");
-    let daemon = lose_a_broker_in_a_turn(&turn, &topic, &[3]).await;
-    turn.destination.start_again(3);
-    wait_given_back(turn.destination, &topic).await;
-    arrives(turn.source, turn.destination, &[&topic]).await;
+    let daemon = lose_a_broker_in_a_turn(&lent, &topic, &[3]).await;
+    lent.destination.start_again(3);
+    wait_given_back(lent.destination, &topic).await;
+    arrives(lent.source, lent.destination, &[&topic]).await;
     daemon
         .wait_logged(&["WARN", "requests an unclean election"])
         .await;
@@ -296,18 +296,18 @@ async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let (_, third) = shared_pair().await;
     let topic = unique("old-chain");
     let log = OldLog::changelog(3_000);
-    turn.source.create_topic(&topic, 1, 1, COMPACTED).await;
-    age(turn.source, &[(&topic, log)]).await;
-    let _first = start(turn.source, turn.destination, &[&topic], "append");
-    wait_begun(turn.destination, &[&topic]).await;
-    let mut second = start(turn.destination, third, &[&topic], "append");
+    lent.source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(lent.source, &[(&topic, log)]).await;
+    let _first = start(lent.source, lent.destination, &[&topic], "append");
+    wait_begun(lent.destination, &[&topic]).await;
+    let mut second = start(lent.destination, third, &[&topic], "append");
     wait_mirroring(&mut [&mut second], 1).await;
     assert_no_filler(third, &topic, 1, log);
     wait_config(third, &topic, "cleanup.policy", "compact,delete").await;
-    arrives(turn.source, third, &[&topic]).await;
+    arrives(lent.source, third, &[&topic]).await;
     assert_verified(&second).await;
 }

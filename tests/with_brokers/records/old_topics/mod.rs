@@ -12,7 +12,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{ends, offsets};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, unique};
 use crate::support::operate::offline;
-use crate::support::pairs::{Kind, Turn, plain_pair, take_turn};
+use crate::support::pairs::{Kind, LentPair, borrow_pair, plain_pair};
 use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::segments::{SegmentBatch, batches_of_replica};
@@ -46,13 +46,13 @@ fn start_with(
 
 /// Copies a new topic of one partition, and ends the daemon. Then the source loses these records,
 /// and gets `log`.
-async fn outage(turn: &Turn, topic: &str, method: &str, log: OldLog) -> Daemon {
-    turn.source.create_topic(topic, 1, 1, &[]).await;
-    produce(turn.source, topic, 0, &records(1, 10)).await;
-    let mut daemon = start(turn.source, turn.destination, &[topic], method);
-    arrives(turn.source, turn.destination, &[topic]).await;
+async fn outage(lent: &LentPair, topic: &str, method: &str, log: OldLog) -> Daemon {
+    lent.source.create_topic(topic, 1, 1, &[]).await;
+    produce(lent.source, topic, 0, &records(1, 10)).await;
+    let mut daemon = start(lent.source, lent.destination, &[topic], method);
+    arrives(lent.source, lent.destination, &[topic]).await;
     end(&mut daemon).await;
-    age(turn.source, &[(topic, log)]).await;
+    age(lent.source, &[(topic, log)]).await;
     daemon
 }
 
@@ -84,11 +84,11 @@ fn assert_no_filler(destination: &KafkaCluster, topic: &str, partitions: i32, lo
 
 /// No replica has a control record, which kafka-go would show. None takes more than 1.2 times the
 /// disk of the source.
-fn assert_holes_cost_nothing(turn: &Turn, topic: &str, partitions: i32) {
+fn assert_holes_cost_nothing(lent: &LentPair, topic: &str, partitions: i32) {
     let bytes = |log: &[SegmentBatch]| log.iter().map(|batch| batch.bytes).sum::<usize>();
     for index in 0..partitions {
-        let original = bytes(&batches_of_replica(turn.source, 1, topic, index));
-        for replica in replicas(turn.destination, topic, index, 0) {
+        let original = bytes(&batches_of_replica(lent.source, 1, topic, index));
+        for replica in replicas(lent.destination, topic, index, 0) {
             let control = replica.iter().find(|batch| batch.control);
             assert_eq!(control, None, "{topic}-{index}");
             let copy = bytes(&replica);
@@ -113,9 +113,9 @@ async fn wait_given_back(destination: &KafkaCluster, topic: &str) {
 
 /// librdkafka reads the same on both sides, every replica has the same records, and lookups by time
 /// find them.
-async fn assert_copied(turn: &Turn, topic: &str, log: OldLog) {
-    let destination = turn.destination;
-    arrives(turn.source, destination, &[topic]).await;
+async fn assert_copied(lent: &LentPair, topic: &str, log: OldLog) {
+    let destination = lent.destination;
+    arrives(lent.source, destination, &[topic]).await;
     wait_given_back(destination, topic).await;
     let partitions = ends(&destination.direct_bootstrap(), topic, "read_committed").await;
     for index in partitions.into_keys() {
@@ -165,15 +165,15 @@ async fn assert_verified(daemon: &Daemon) {
 
 /// The same process appends a new record to partition 0 of each topic, and so does the next
 /// process.
-async fn assert_goes_on(turn: &Turn, daemon: &mut Daemon, topics: &[&str]) {
+async fn assert_goes_on(lent: &LentPair, daemon: &mut Daemon, topics: &[&str]) {
     for key in ["before a restart", "after a restart"] {
         if key == "after a restart" {
             restart(daemon).await;
         }
         for topic in topics {
-            produce(turn.source, topic, 0, &[TestRecord::new(key, "value")]).await;
+            produce(lent.source, topic, 0, &[TestRecord::new(key, "value")]).await;
         }
-        arrives(turn.source, turn.destination, topics).await;
+        arrives(lent.source, lent.destination, topics).await;
     }
     assert_verified(daemon).await;
 }

@@ -112,10 +112,10 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzip() {
-    let turn = plain_pair().await;
+    let lent = plain_pair().await;
     let topic = unique("old-versions");
     let log = OldLog::changelog(100);
-    turn.source
+    lent.source
         .create_topic(
             &topic,
             1,
@@ -123,14 +123,14 @@ async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzi
             &[COMPACTED[0], ("min.compaction.lag.ms", "86400000")],
         )
         .await;
-    age(turn.source, &[(&topic, log)]).await;
+    age(lent.source, &[(&topic, log)]).await;
     for version in ["1", "2", "3", "4"] {
-        produce(turn.source, &topic, 0, &[TestRecord::new("rate", version)]).await;
+        produce(lent.source, &topic, 0, &[TestRecord::new("rate", version)]).await;
     }
-    let mut daemon = start(turn.source, turn.destination, &[&topic], "append");
+    let mut daemon = start(lent.source, lent.destination, &[&topic], "append");
     wait_mirroring(&mut [&mut daemon], 1).await;
-    arrives(turn.source, turn.destination, &[&topic]).await;
-    let copy = batches_of_replica(turn.destination, 1, &topic, 0);
+    arrives(lent.source, lent.destination, &[&topic]).await;
+    let copy = batches_of_replica(lent.destination, 1, &topic, 0);
     assert_eq!(visible(&copy), log.records + 4);
     assert_eq!(
         copy.iter()

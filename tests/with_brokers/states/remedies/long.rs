@@ -13,7 +13,7 @@ use crate::support::daemon::{another_mirror, config};
 use crate::support::ends::ends;
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::done;
-use crate::support::pairs::{Turn, proxied_pair};
+use crate::support::pairs::{LentPair, proxied_pair};
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
@@ -51,9 +51,9 @@ async fn a_copy_without_its_first_records_is_mirrored_again() {
 
 #[tokio::test]
 async fn a_source_that_lost_its_log_is_mirrored_again() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let mut case = Case::healthy((source, turn.destination), "").await;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let mut case = Case::healthy((source, lent.destination), "").await;
     let log = source.broker_log_dir(1).join(format!("{}-0", case.topic));
     let lose_the_log = async || {
         source.stop(1).await;
@@ -228,8 +228,8 @@ async fn the_prefix_limit_is_raised() {
 #[tokio::test]
 async fn rights_at_the_destination_are_granted_one_by_one() {
     // Kafka's numbers.
-    let turn = guarded_pair().await;
-    let pair @ (source, destination) = (turn.source, turn.destination);
+    let lent = guarded_pair().await;
+    let pair @ (source, destination) = (lent.source, lent.destination);
     let topic = filled(source, &[]).await;
     let grant = async |resource, operation| {
         let allowed = rule(resource, "mirror", "*", operation, ALLOW);
@@ -297,8 +297,8 @@ async fn the_size_limit_of_the_copy_is_raised() {
 #[tokio::test]
 async fn a_program_that_changes_configs_back_is_stopped() {
     const DESCRIBE_CONFIGS: i16 = 32;
-    let turn = proxied_pair().await;
-    let topic = filled(turn.source, &[]).await;
+    let lent = proxied_pair().await;
+    let topic = filled(lent.source, &[]).await;
     // The other program is always faster than the next look.
     let name = topic.clone();
     let changed_back = on_answer(move |answer: &mut DescribeConfigsResponse| {
@@ -310,12 +310,12 @@ async fn a_program_that_changes_configs_back_is_stopped() {
             }
         }
     });
-    let proxy = turn.destination.proxy();
+    let proxy = lent.destination.proxy();
     proxy.add(Rule::on(
         DESCRIBE_CONFIGS,
         Action::ReplaceAnswer(changed_back),
     ));
-    let mut case = Case::start((turn.source, turn.destination), &topic, "");
+    let mut case = Case::start((lent.source, lent.destination), &topic, "");
     case.fails("are not in force after").await;
     proxy.clear();
     case.mirrors().await;
@@ -324,8 +324,8 @@ async fn a_program_that_changes_configs_back_is_stopped() {
 // ---- the log of the source cannot be read
 
 /// A mirror whose source answers with a changed batch at offset 10, and has used up its attempts.
-async fn damaged(turn: &Turn, change: fn(&mut [u8])) -> Case {
-    let mut case = Case::healthy((turn.source, turn.destination), "max_attempts = 2").await;
+async fn damaged(lent: &LentPair, change: fn(&mut [u8])) -> Case {
+    let mut case = Case::healthy((lent.source, lent.destination), "max_attempts = 2").await;
     let changed = on_records_with(b"damaged".to_vec(), u64::MAX, move |answer| {
         let mut batch = answer.records.take().unwrap().to_vec();
         if batch.starts_with(&10_i64.to_be_bytes()) {
@@ -334,9 +334,9 @@ async fn damaged(turn: &Turn, change: fn(&mut [u8])) -> Case {
         answer.records = Some(batch.into());
     });
     let rule = Rule::on(FETCH, Action::ReplaceAnswer(changed));
-    turn.source.proxy().add_and_meet(rule).await;
+    lent.source.proxy().add_and_meet(rule).await;
     produce(
-        turn.source,
+        lent.source,
         &case.topic,
         0,
         &[TestRecord::new("k", "damaged")],
@@ -353,17 +353,17 @@ const ATTRIBUTES: usize = 21;
 
 #[tokio::test]
 async fn a_source_with_damaged_bytes_is_repaired() {
-    let turn = proxied_pair().await;
-    let mut case = damaged(&turn, |batch| batch[CRC] ^= 1).await;
+    let lent = proxied_pair().await;
+    let mut case = damaged(&lent, |batch| batch[CRC] ^= 1).await;
     case.fails("there is no whole batch").await;
-    turn.source.proxy().clear();
+    lent.source.proxy().clear();
     case.recovers().await;
 }
 
 #[tokio::test]
 async fn a_source_with_an_unknown_codec_is_repaired() {
-    let turn = proxied_pair().await;
-    let mut case = damaged(&turn, |batch| {
+    let lent = proxied_pair().await;
+    let mut case = damaged(&lent, |batch| {
         batch[ATTRIBUTES + 1] |= 7;
         let crc = crc32c::crc32c(&batch[ATTRIBUTES..]);
         batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
@@ -371,16 +371,16 @@ async fn a_source_with_an_unknown_codec_is_repaired() {
     .await;
     case.fails("names the unknown codec").await;
     case.fails("is the source log damaged").await;
-    turn.source.proxy().clear();
+    lent.source.proxy().clear();
     case.recovers().await;
 }
 
 #[tokio::test]
 async fn records_of_an_old_format_expire() {
-    let turn = proxied_pair().await;
-    let mut case = damaged(&turn, |batch| batch[MAGIC] = 1).await;
+    let lent = proxied_pair().await;
+    let mut case = damaged(&lent, |batch| batch[MAGIC] = 1).await;
     case.fails("mirrors format 2").await;
-    trim(turn.source, &case.topic, 11).await;
+    trim(lent.source, &case.topic, 11).await;
     case.recovers().await;
 }
 
@@ -465,9 +465,9 @@ async fn the_source_topic_gets_more_partitions() {
 
 #[tokio::test]
 async fn another_source_cluster_is_confirmed() {
-    let turn = proxied_pair().await;
+    let lent = proxied_pair().await;
     let (other, destination) = shared_pair().await;
-    let mut case = Case::healthy((turn.source, destination), "").await;
+    let mut case = Case::healthy((lent.source, destination), "").await;
     other.create_topic(&case.topic, 1, 1, &[]).await;
     reload(&case.daemon, |file| {
         file.set_servers("mirror.source", &other.bootstrap())
@@ -517,10 +517,10 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
 
 #[tokio::test]
 async fn a_stop_without_control_records_ends_without_a_fence() {
-    let turn = proxied_pair().await;
-    let proxy = turn.destination.proxy();
+    let lent = proxied_pair().await;
+    let proxy = lent.destination.proxy();
     proxy.add(super::without_control_records());
-    let mut case = Case::healthy((turn.source, turn.destination), "").await;
+    let mut case = Case::healthy((lent.source, lent.destination), "").await;
     restart_without_source(&mut case.daemon).await;
     stop_and_time(&mut case.daemon, &case.topic, 1).await;
     let words = ["fenced=false", "does not support WriteTxnMarkers"];

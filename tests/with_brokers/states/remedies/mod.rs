@@ -115,9 +115,9 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
 
 #[tokio::test]
 async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_up_no_stop() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     let topic = unique("silent");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
@@ -160,9 +160,9 @@ fn without_control_records() -> Rule {
 
 #[tokio::test]
 async fn a_destination_without_control_records_fails_at_the_first_transaction() {
-    let turn = proxied_pair().await;
-    let source = turn.source;
-    let destination = turn.destination;
+    let lent = proxied_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
     destination.proxy().add(without_control_records());
     let mut case = Case::healthy((source, destination), "").await;
     let options = ProducerOptions::default().transactional(&case.topic);

@@ -42,9 +42,9 @@ async fn wait_cleaned(cluster: &KafkaCluster, topic: &str, partition: i32, recor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
-    let turn = three_sources().await;
-    let old = turn.source;
-    let new = turn.destination;
+    let lent = three_sources().await;
+    let old = lent.source;
+    let new = lent.destination;
     let topic = unique("cut-compacted");
     let configs = [
         ("cleanup.policy", "compact"),

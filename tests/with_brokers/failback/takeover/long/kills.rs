@@ -99,9 +99,9 @@ async fn assert_rescued(brokers: &KafkaCluster, topic: &str, values: &[String]) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_partition_is_left_behind_and_no_acknowledged_record_is_lost() {
-    let turn = three_sources().await;
-    let source = turn.destination;
-    let brokers = turn.source;
+    let lent = three_sources().await;
+    let source = lent.destination;
+    let brokers = lent.source;
     let topic = unique("killed");
     let other = unique("killed-beside");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;

@@ -84,9 +84,9 @@ async fn brokers_that_cannot_cordon_directories_do_it_too() {
 /// The old source has records that nobody has mirrored, and the new one has others.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_after_a_failover_copies_only_the_difference() {
-    let turn = three_sources().await;
-    let old = turn.source;
-    let new = turn.destination;
+    let lent = three_sources().await;
+    let old = lent.source;
+    let new = lent.destination;
     let topic = unique("way-back");
     old.create_topic(&topic, 3, 3, &[]).await;
     let options = ProducerOptions::default().batches_of(50);

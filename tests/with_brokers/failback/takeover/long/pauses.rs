@@ -62,8 +62,8 @@ impl<'t> Clients<'t> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_wait_for_a_moment_and_miss_no_new_record() {
-    let turn = three_sources().await;
-    let brokers = turn.source;
+    let lent = three_sources().await;
+    let brokers = lent.source;
     let topic = unique("pauses");
     brokers.create_topic(&topic, 2, 3, &[]).await;
     let (cluster, takeover) = takeover(brokers);

@@ -75,13 +75,13 @@ async fn a_missing_right_and_a_shared_listener() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_who_cannot_describe_all_topics() {
     const JOINS: &str = "truemirror can join the cluster";
-    let turn = acls::guarded_pair().await;
-    let brokers = turn.destination;
+    let lent = acls::guarded_pair().await;
+    let brokers = lent.destination;
     let password = secret_file(brokers.directory(), PASSWORD);
     let text = format!(
         "{}[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\n\
          username = \"mirror\"\npassword_file = {password:?}\n",
-        truncating(turn.source, brokers, &["mirrored"]),
+        truncating(lent.source, brokers, &["mirrored"]),
     );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
@@ -105,8 +105,8 @@ async fn a_user_who_cannot_describe_all_topics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offline_replica_and_a_reassignment() {
-    let turn = three_sources().await;
-    let brokers = turn.source;
+    let lent = three_sources().await;
+    let brokers = lent.source;
     let offline = unique("cut-offline");
     let moving = unique("cut-moving");
     for topic in [&offline, &moving] {
