@@ -60,7 +60,7 @@ impl StateWatch {
                 Err(error) => {
                     ready_at = checked_at;
                     let error = error.to_string();
-                    debug!(%topic, error, "the state topic is checked later");
+                    debug!(%topic, error, "cannot check the state topic, retrying");
                 }
                 Ok(Some(_)) if !is_repeated => {}
                 Ok(Some(cause)) => self.show(Some(format!(

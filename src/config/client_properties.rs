@@ -838,7 +838,7 @@ mod tests {
                 SCRAM,
                 "sasl.jaas.config=ScramLoginModule required username=u password=hunter2 \
                  tokenauth=true;",
-                "sasl.jaas.config (option tokenauth): would change",
+                "sasl.jaas.config (option tokenauth): affects TLS or authentication",
             ),
             (OAUTH, "", "sasl.oauthbearer.token.endpoint.url: is missing"),
             (

@@ -184,7 +184,7 @@ impl Actor {
                 Some(_) if !(self.may_decide)() => {
                     debug!(
                         partition = self.index,
-                        "no contact to the consumer group, refusing state changes"
+                        "lost contact with the group coordinator, rejecting state changes"
                     );
                 }
                 Some(decisions) => self.decide_and_append(shard, decisions).await?,

@@ -22,9 +22,9 @@ impl LastRounds {
     /// The reason of a partition that [waits](Self::delays).
     pub fn reason(&self, topic: &str) -> &'static str {
         if self.raising.contains(topic) {
-            "waits for the elections that raise the leader epochs"
+            "waiting for the elections that raise the leader epochs"
         } else {
-            "waits for the last copy of group offsets"
+            "waiting for the final sync of consumer offsets"
         }
     }
 

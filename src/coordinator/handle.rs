@@ -240,7 +240,7 @@ impl Handle {
         let address = self.other_coordinator(shard_index)?;
         let response = self.peers.call(&address, request, PEER_TIMEOUT).await;
         Some(response.map_err(|error| {
-            debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
+            debug!(peer = %address, error = %chain(&error), "the coordinator is not responding");
             Unavailable::NoCoordinator
         }))
     }

@@ -182,7 +182,7 @@ impl Handle {
                 if let Err(error) = &response {
                     debug!(
                         peer = %address, error = %chain(error),
-                        "the coordinator does not answer"
+                        "the coordinator is not responding"
                     );
                 }
 

@@ -82,14 +82,26 @@ impl TopicObstacle {
     /// The cause and the remedy for `mirror`. `topics` is the value of `--topics`.
     pub fn in_words(&self, mirror: &str, topics: &str) -> String {
         match self {
-            Self::Loop(other) => mirror_loop(other),
-            Self::CopiedBy(other) => refused_for(other),
+            Self::Loop(other) => format!(
+                "mirror loop: {other} already mirrors this topic in the opposite direction; stop \
+                 mirroring in that direction first"
+            ),
+            Self::CopiedBy(other) => format!(
+                "{other} already mirrors this topic; exclude it from one of the two mirrors \
+                 (mirror.topics.exclude), or stop it in {other} before you start it in {mirror}"
+            ),
             Self::StoppedBy(other) => belongs_to_its_owner(mirror, topics, other),
         }
     }
 
+    /// The reason for a FAILED partition. It is stored, so it keeps its released wording.
     pub fn reason(&self, mirror: &str, topic: &str) -> Reason {
-        Reason::new(self.code(), self.in_words(mirror, topic))
+        let text = match self {
+            Self::Loop(other) => mirror_loop(other),
+            Self::CopiedBy(other) => refused_for(other),
+            Self::StoppedBy(other) => belongs_to_its_owner(mirror, topic, other),
+        };
+        Reason::new(self.code(), text)
     }
 }
 

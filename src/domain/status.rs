@@ -191,10 +191,10 @@ impl JobName {
         match self {
             Self::Configs => ("topic configs", "in sync"),
             Self::Groups => ("consumer offsets", "synced"),
-            Self::Acls => ("ACLs", "copied"),
-            Self::Quotas => ("client quotas", "copied"),
+            Self::Acls => ("ACLs", "synced"),
+            Self::Quotas => ("client quotas", "synced"),
             Self::ReadOnly => ("mirrored topics", "write-protected"),
-            Self::GroupConfigs => ("group configs", "copied"),
+            Self::GroupConfigs => ("group configs", "synced"),
         }
     }
 }

@@ -265,13 +265,13 @@ table::table! {
 
     pub acls_copied: IntCounterVec {
         name: "truemirror_acls_copied_total",
-        help: "ACLs copied to the destination.",
+        help: "ACLs synced to the destination.",
         labels: &["mirror"],
     }
 
     pub acls_removed: IntCounterVec {
         name: "truemirror_acls_removed_total",
-        help: "Copied ACLs removed from the destination.",
+        help: "Synced ACLs removed from the destination.",
         labels: &["mirror"],
     }
 

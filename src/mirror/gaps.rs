@@ -260,8 +260,8 @@ pub(super) fn own_end_read(
                     topic = %name.topic,
                     partition = name.partition,
                     offset,
-                    "another producer has written to the copy while truemirror filled a gap: the \
-                     stop keeps the log from this offset on, and consumers may see empty records \
+                    "another producer wrote to the destination topic while truemirror was filling \
+                     a gap: the log is kept from this offset, and consumers may see empty records \
                      there"
                 );
             }
@@ -275,7 +275,7 @@ pub(super) fn own_end_read(
                 topic = %name.topic,
                 partition = name.partition,
                 error = error.to_string(),
-                "the empty records of a gap are read later"
+                "cannot read the fillers of a gap, retrying"
             );
             cx.parts.destination.request_refresh();
             OwnEnd::Unread

@@ -98,7 +98,8 @@ pub(super) async fn search(target: TimedCluster) -> Search {
         .map(|broker| topics_at(&cluster, broker, timeout));
     for response in join_all(requests).await {
         let topics = response.unwrap_or_else(|error| {
-            debug!(side = %search.side, error = %chain(&error), "share groups are listed later");
+            debug!(side = %search.side, error = %chain(&error), "cannot list share groups, \
+                                                                 retrying");
             None
         });
         search.is_complete &= topics.is_some();

@@ -23,7 +23,7 @@ use crate::words::in_words;
 
 const GROUPS_IN_SENTENCE: usize = 20;
 
-const EXCLUDE: &str = "if the group will never move, add it to exclude in [mirror.groups]";
+const EXCLUDE: &str = "if the group will never move, add it to mirror.groups.exclude";
 
 /// The reported differences of one kind.
 struct Alike<'c> {
@@ -249,7 +249,7 @@ impl MirrorView<'_> {
             ),
             Kind::OffsetAhead => format!(
                 "if the group has not consumed these records, {set_offsets}\n\
-                 if it has already moved, add it to exclude in [mirror.groups]"
+                 if it has already moved, add it to mirror.groups.exclude"
             ),
             Kind::OffsetMissing | Kind::OffsetBehind => format!(
                 "look at the truemirror log at {destination}, and test its permissions: truemirror \

@@ -134,7 +134,7 @@ impl MirrorView<'_> {
         let grant = tools.grant_each(&original_operations(), "--topic", first_topics);
 
         let text = format!(
-            "truemirror is not authorized to access {} on {}, so these records are not being \
+            "truemirror is not authorized to access {} on {}, so the records are not being \
              mirrored",
             in_words(topics),
             self.source.name()

@@ -62,10 +62,15 @@ impl MirrorView<'_> {
             destination,
         } = self.names();
         let text = format!(
-            "truemirror did not apply {} of the ACL changes from {source} on {destination}, to \
-             avoid locking out an application\n\
+            "truemirror did not sync {} ACL {} from {source} to {destination}, because this could \
+             lock out an application\n\
              {}",
             lines.len(),
+            if lines.len() == 1 {
+                "change"
+            } else {
+                "changes"
+            },
             first_lines.join("\n")
         );
         let remedy = format!(

@@ -95,7 +95,7 @@ impl MirrorView<'_> {
         let names = in_command(topics);
         let dismiss = self.command("recover", topics);
         format!(
-            "to get the records to {destination}, run a temporary reverse mirror:\n\
+            "to copy the records to {destination}, run a temporary reverse mirror:\n\
              1. generate its configuration, then edit it to include only these topics: truemirror \
              reverse --mirror {mirror} > back.toml\n\
              2. grant the permissions printed by: truemirror check --config back.toml --grants \
@@ -105,7 +105,7 @@ impl MirrorView<'_> {
              back.toml --mirror {back} --topics {names}\n\
              5. when status shows a rescue topic, replay it: truemirror replay --config back.toml \
              --topics {names}\n\
-             6. finish the reverse mirror: truemirror finish --config back.toml\n\
+             6. stop reverse mirroring permanently: truemirror finish --config back.toml\n\
              7. delete the mirror, then stop its process: truemirror delete --config back.toml \
              --mirror {back}\n\
              if the records are not needed, dismiss this message: {dismiss}",

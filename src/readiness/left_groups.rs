@@ -192,7 +192,7 @@ impl MirrorView<'_> {
             .on_new
             .map_or_else(|| "none".to_owned(), |at| at.to_string());
         format!(
-            "offset {} of {name} on {source}, and {on_new} on {destination}",
+            "the committed offset for {name} is {} on {source} and {on_new} on {destination}",
             offset.on_old
         )
     }
@@ -215,13 +215,14 @@ impl MirrorView<'_> {
             Left::Members if self.pairing.is_some() => {
                 let text =
                     format!("consumers of the moved {words} are still reading from {source}");
-                let remedy = format!("they can stay there. To move them, {move_group}");
+                let remedy =
+                    format!("these consumers can stay where they are. To move them, {move_group}");
                 Finding::new(Severity::Note, Code::GroupLeftBehind, text, remedy)
             }
             Left::Members => {
                 let text = format!(
-                    "consumers of the moved {words} are still running on {source}, and receive no \
-                     new records"
+                    "consumers of the moved {words} are still running on {source} and are not \
+                     receiving new records"
                 );
                 Finding::new(Severity::Task, Code::GroupLeftBehind, text, move_group)
             }

@@ -173,16 +173,17 @@ impl MirrorView<'_> {
         let destination = self.destination.name();
         let remedy = if self.destination.listing.is_known() {
             format!(
-                "restore {source}, or fail over without its most recent records: truemirror \
-                 failover {}",
+                "bring {source} back online, or fail over without its most recent records: \
+                 truemirror failover {}",
                 verdict.flags_for_all()
             )
         } else {
-            format!("restore {source}")
+            format!("bring {source} back online")
         };
         findings.extend(self.unanswered(self.source, remedy));
 
-        let remedy = format!("restore {destination}; until then, {source} has no standby");
+        let remedy =
+            format!("bring {destination} back online; until then, {source} has no standby");
         findings.extend(self.unanswered(self.destination, remedy));
         findings
     }

@@ -14,7 +14,7 @@ use crate::{Finding, Inspector, Severity, Verdict};
 /// The longest wait for the records of a state topic.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-const REMEDY: &str = "wait. If this persists, run on the truemirror host: truemirror check";
+const REMEDY: &str = "wait. If this persists, run this on the truemirror host: truemirror check";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -105,7 +105,7 @@ impl MirrorView<'_> {
         match self.pairing {
             Some(pairing) => pairing.names.run_step(),
             None => format!(
-                "start it on a host at {}, with mirror {} and group.id {}: truemirror run",
+                "start truemirror on a host at {}, with mirror {} and group.id {}: truemirror run",
                 self.destination.name(),
                 self.mirror,
                 self.inspector.group

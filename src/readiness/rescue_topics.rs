@@ -220,7 +220,8 @@ impl MirrorView<'_> {
 
         format!(
             "replay them to the active cluster: {}\n\
-             skip the output topics of stream processors, which produce their lost records again",
+             skip the output topics of stream processors, because the processors will regenerate \
+             the lost records",
             self.replay_command(&topics)
         )
     }

@@ -69,7 +69,7 @@ impl MirrorView<'_> {
         let source = self.source.name();
         let destination = self.destination.name();
         Some(not_compared(
-            &format!("{source} has no authorizer, so their principals are unknown"),
+            &format!("{source} has no authorizer, so the applications' principals are unknown"),
             format!("make sure that each application has a user and ACLs on {destination}"),
         ))
     }

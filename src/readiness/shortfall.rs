@@ -66,7 +66,7 @@ impl MirrorView<'_> {
             "may be missing"
         };
         let text = format!(
-            "{} {lacks} records of {} that exist only on {source}\nthe {} left behind {left}",
+            "{} {lacks} records from {} that exist only on {source}\nthe {} left behind {left}",
             self.destination.name(),
             in_words(&topics),
             self.kind_of_move(topics.first()?).name()

@@ -423,7 +423,7 @@ impl MirrorView<'_> {
                     TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_) => Task,
                 };
                 let text = format!(
-                    "mirror {} selects {words} on {source}, but cannot start mirroring",
+                    "mirror {} includes {words} on {source}, but mirroring cannot start",
                     self.mirror
                 );
                 let remedy = obstacle.in_words(self.mirror, &in_command(topics));
@@ -433,8 +433,8 @@ impl MirrorView<'_> {
             UnreadyCause::Repairing => self.repair_finding(topics),
             UnreadyCause::NoActiveCluster => {
                 let text = format!(
-                    "both clusters have {words} and neither has been made active, so nothing is \
-                     being mirrored"
+                    "both clusters have {words}, but neither cluster has been made active, so \
+                     nothing is being mirrored"
                 );
                 let remedy = self.pairing.map(|pairing| {
                     let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
@@ -452,7 +452,7 @@ impl MirrorView<'_> {
             UnreadyCause::SourceRecreated => {
                 let text = format!(
                     "someone deleted and recreated {words} on {source}\n\
-                     {destination} still has the old records, and will receive no new ones until \
+                     {destination} still has the old records, and will not receive new ones until \
                      you delete the topic there"
                 );
                 self.gone_source_finding(text, topics).await

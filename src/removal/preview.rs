@@ -54,7 +54,7 @@ impl Decision {
     fn of(verdict: TopicComparison, policy: OnDivergence) -> Result<Self, Unknown> {
         let preview = match verdict {
             TopicComparison::Same => {
-                Preview::Continues("the active cluster has all records of this topic".to_owned())
+                Preview::Continues("all of its records also exist on the active cluster".to_owned())
             }
             TopicComparison::BehindStop(message) => Preview::Continues(message),
             TopicComparison::Fails(message) => Preview::Fails(message),

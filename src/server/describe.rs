@@ -260,8 +260,8 @@ pub(super) fn describe_write_fence(
         .collect();
     (!fenced.is_empty()).then(|| {
         format!(
-            "the write fence of a switch may still be in place on the source. To remove it, delete \
-             the ACL there that denies Write to User:* on: {}",
+            "the write fence applied during the switch may still be in place on the source. To \
+             remove it, delete the ACL there that denies Write to User:* on: {}",
             fenced.join(", ")
         )
     })

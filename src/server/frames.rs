@@ -186,7 +186,7 @@ mod tests {
         for (bytes, end) in [
             (
                 &b"\0\0\0\x01a\0\0\0\x0b"[..],
-                "the peer announced a frame of 11 bytes, at most 10 are taken",
+                "the peer announced a frame of 11 bytes, at most 10 are accepted",
             ),
             (b"\0\0\0\x01a\xff\xff\xff\xfe", "invalid frame length -2"),
         ] {

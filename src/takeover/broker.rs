@@ -308,7 +308,7 @@ impl HeartbeatTask {
                     debug!(broker = self.id.0, code = %response.error_code, "heartbeat refused");
                 }
                 Err(error) => {
-                    debug!(broker = self.id.0, %error, "heartbeat not answered")
+                    debug!(broker = self.id.0, %error, "heartbeat received no response")
                 }
             }
 

@@ -529,7 +529,7 @@ impl Cohort<'_> {
                         debug!(
                             partition = log.partition,
                             %code,
-                            "the leader does not take us for a follower yet"
+                            "the leader does not recognise truemirror as a follower yet"
                         );
                     }
                     FollowOutcome::Moved => {

@@ -80,7 +80,7 @@ pub enum DecodeError {
         at: usize,
     },
     /// Bytes are left over behind the message.
-    #[error("{left} bytes are left over behind {field}")]
+    #[error("{left} bytes are left over after {field}")]
     Trailing {
         /// The last field that was read.
         field: &'static str,
@@ -88,7 +88,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// A version that truemirror does not speak.
-    #[error("version {version} is not spoken, only {min} to {max}")]
+    #[error("version {version} is not supported, only {min} to {max}")]
     Version {
         /// The requested version.
         version: i16,

@@ -216,7 +216,7 @@ pub fn decode_response<R: Request>(
 
 /// A frame length that cannot be right, or is above the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the peer announced a frame of {length} bytes, at most {max} are taken")]
+#[error("the peer announced a frame of {length} bytes, at most {max} are accepted")]
 pub struct FrameLengthError {
     /// The value of the length field.
     pub length: i32,

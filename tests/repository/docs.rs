@@ -105,7 +105,13 @@ fn the_readme_is_short_and_leads_to_every_page() {
 /// The anchors that GitHub gives to the headings of a page.
 fn anchors(page: &str) -> BTreeSet<String> {
     let (text, _) = parted(page);
-    let mut found: BTreeSet<String> = BTreeSet::new();
+    // A reworded heading keeps the anchor that released programs print.
+    let mut found: BTreeSet<String> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("<a id=\"")?.strip_suffix("\"></a>"))
+        .map(str::to_owned)
+        .collect();
+
     for line in text.lines().filter(|line| line.starts_with('#')) {
         let heading = line.trim_start_matches('#').trim().to_lowercase();
         let kept = heading.chars();

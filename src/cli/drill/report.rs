@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
-use truemirror_terminal::output::to_json;
+use truemirror_terminal::output::{counted, to_json};
 
 use super::canary::StepError;
 
@@ -91,8 +91,8 @@ impl fmt::Display for DrillReport {
         match self.rpo {
             Some(Loss { records, seconds }) => writeln!(
                 f,
-                "RPO  {seconds:.2} s, {records} records (recovery point: the highest lag while \
-                 producing)"
+                "RPO  {seconds:.2} s, {} (recovery point: the highest lag while producing)",
+                counted(records, "record")
             )?,
             None => writeln!(f, "RPO  unknown")?,
         }

@@ -13,6 +13,7 @@ use truemirror_domain::status::JobName;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::connect;
+use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, MirrorTopicName, StopMirrorTopicsRequest,
 };
@@ -116,7 +117,7 @@ async fn step<T>(
 
 async fn delete_topics(canary: &Canary) -> StepResult<()> {
     let count = canary.remove().await?;
-    Ok(((), format!("{count} topics")))
+    Ok(((), counted(count, "topic")))
 }
 
 async fn fill_source(canary: &Canary) -> StepResult<()> {

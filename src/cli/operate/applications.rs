@@ -84,7 +84,7 @@ fn table(applications: &Applications) -> String {
         "GROUP",
         "TOPIC",
         "ACTIVE",
-        "READS-ON",
+        "READS-FROM",
         "LAG",
         "OTHER-CLUSTER",
         "MEMBERS",

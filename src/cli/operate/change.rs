@@ -69,10 +69,10 @@ impl Change {
 
     const fn dry_run_effect(self) -> &'static str {
         match self {
-            Self::Start => "would be started",
-            Self::Pause => "would be paused",
-            Self::Resume => "would be resumed",
-            Self::Stop => "would be stopped",
+            Self::Start => "would start mirroring",
+            Self::Pause => "would pause mirroring",
+            Self::Resume => "would resume mirroring",
+            Self::Stop => "would stop mirroring",
             Self::Recover => "would be retried",
         }
     }
@@ -327,7 +327,7 @@ impl<'a> TopicCommand<'a> {
                     "late writes to the source"
                 }
             } else {
-                "task"
+                "finding"
             };
             format!("{name}: {subject} {}\n", self.acknowledgement())
         } else if topic.error_code.is_none() {

@@ -145,7 +145,7 @@ impl Clusters {
     /// The last lines of a command whose topics are writable.
     pub(super) fn start_clients(&self) -> String {
         format!(
-            "Start the clients of these topics on {}. {RESTART}\n{}",
+            "Start the clients that use these topics on {}. {RESTART}\n{}",
             self.names().destination,
             self.address()
         )

@@ -55,7 +55,7 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
             .iter()
             .any(|one| one.rules().offsets_differ)
     {
-        return format!("consumer offsets of some groups are out of sync on {standby}");
+        return format!("consumer offsets for some groups are out of sync on {standby}");
     }
 
     match verdict.commit_age_seconds {

@@ -83,7 +83,8 @@ impl TopicCommand<'_> {
         let mut text = removal_text(&removals, wording);
         if !text.is_empty() && self.clusters.is_pair() {
             text.push_str(&format!(
-                "For these topics, {} stays active, and {} will be repaired as its standby.\n",
+                "For these topics, {} stays active, and {} will be repaired and become the \
+                 standby.\n",
                 names.source, names.destination
             ));
         }

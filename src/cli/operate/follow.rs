@@ -176,12 +176,13 @@ pub(super) fn done_text(
     let role = if clusters.is_pair() {
         "is now the standby"
     } else {
-        "is no longer mirrored"
+        "is no longer a mirror source"
     };
     let fence = match verdict.fences_source {
         _ if switch.options.fence => "Its write fence (ACLs that deny Write) stays in place.",
         Some(true) => {
-            "It gets a write fence as soon as reverse mirroring starts. Keep its producers stopped."
+            "Writes to it will be blocked as soon as reverse mirroring starts. Keep its producers \
+             stopped."
         }
         None if clusters.is_pair() => {
             "Keep its producers stopped: it gets a write fence only if fence_standby is set at its \
@@ -237,7 +238,7 @@ fn given_up_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> Str
 
     format!(
         "{}the switch {outcome}: {reason}\n\
-         {}{mirroring}, and the clients of mirrored topics stay on {}.{fence}\n\
+         {}{mirroring}, and {} is still active for the mirrored topics.{fence}\n\
          {remedy}",
         clusters.prefix(),
         warnings(switch),
@@ -279,8 +280,11 @@ mod tests {
     #[test]
     fn the_end_promises_a_write_fence_only_if_the_pair_sets_one() {
         for (fences_source, words) in [
-            (Some(true), "eu is now the standby. It gets a write fence"),
-            (Some(false), "eu is the standby. It has no write fence"),
+            (
+                Some(true),
+                "eu is now the standby. Writes to it will be blocked",
+            ),
+            (Some(false), "eu is now the standby. It has no write fence"),
             (None, "only if fence_standby is set at its site"),
         ] {
             let verdict = SwitchVerdict {

@@ -13,7 +13,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
 use truemirror_readiness::{SourceContact, StopVerdict};
-use truemirror_terminal::output::plain_table;
+use truemirror_terminal::output::{counted, plain_table};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeCopiesRequest, DescribeCopiesResponse, DescribedMirror,
@@ -195,7 +195,10 @@ pub(super) fn halted(
     let losses = losses_by_partition(forecast);
     let missing_in = |topic: &str, index| missing_records(losses.get(&(topic, index)).copied());
     let loses = |missing: Count| {
-        format!("a failover loses the unmirrored records ({missing}) even if {source} is reachable")
+        format!(
+            "a failover would lose any unmirrored records (currently {missing}) even if {source} \
+             is reachable"
+        )
     };
 
     let mut lines = Vec::new();
@@ -372,7 +375,7 @@ fn transaction_lines(
     let lines = loss.transactions.as_ref()?.iter().map(|transaction| {
         let records = match transaction.records {
             ..0 => String::new(),
-            records => format!(", {records} records"),
+            records => format!(", {}", counted(records, "record")),
         };
         format!(
             "{}, partition {}: producer id {} has an open transaction starting at offset \
@@ -546,7 +549,7 @@ impl Losses<'_> {
         if !defaults.is_empty() {
             lines.push(format!(
                 "config overrides that will be removed, so that the topic's own values or the \
-                 defaults of {destination} apply:\n  \
+                 broker defaults on {destination} apply:\n  \
                  {}",
                 Vec::from_iter(defaults).join(", ")
             ));
@@ -574,13 +577,14 @@ impl Losses<'_> {
 
         let lines = forecast.groups.iter().map(|group| {
             let mut line = format!(
-                "group {} would reprocess {} records",
-                group.group_id, group.records
+                "group {} would reprocess {}",
+                group.group_id,
+                counted(group.records, "record")
             );
             if group.without_offset > 0 {
                 line.push_str(&format!(
-                    "; auto.offset.reset applies in {} of its partitions, where its offsets are \
-                     not synced yet",
+                    "; auto.offset.reset applies to {} of its partitions, for which no offset has \
+                     been synced yet",
                     group.without_offset
                 ));
             }
@@ -769,8 +773,8 @@ mod tests {
             "total 12 60.0 1",
             "orders, partition 0: producer id 9 has an open transaction starting at offset 40, 3 \
              records; a failover drops it",
-            "group billing would reprocess 12 records; auto.offset.reset applies in 2 of its \
-             partitions, where its offsets are not synced yet",
+            "group billing would reprocess 12 records; auto.offset.reset applies to 2 of its \
+             partitions, for which no offset has been synced yet",
             "orders: configs that will change: retention.ms=5",
             "orders: ACL that will be removed: deny Write to User:*",
         ] {
@@ -805,8 +809,8 @@ mod tests {
             forecast: Some(&forecast),
             ..Losses::default()
         };
-        let line = "orders-0, orders-1 are FAILED: a failover loses the unmirrored records (12) \
-                    even if eu is reachable; reason: the logs differ";
+        let line = "orders-0, orders-1 are FAILED: a failover would lose any unmirrored records \
+                    (currently 12) even if eu is reachable; reason: the logs differ";
         assert_eq!(losses.left_out("eu")[0], line);
     }
 

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_positions_with_a_sign_are_named_and_the_manual_always_is() {
+    fn only_positions_with_a_sign_are_named() {
         for (topics, warnings) in [
             (&["orders"][..], 0),
             (&["a-changelog", "a-repartition"], 1),
@@ -184,7 +184,8 @@ mod tests {
 
             assert_eq!(text.matches("WARNING").count(), warnings, "{text}");
             assert_eq!(text.contains("state.dir"), warnings > 0, "{text}");
-            assert!(text.contains(MANUAL) && !text.contains("Flink"), "{text}");
+            assert_eq!(text.is_empty(), warnings == 0, "{text}");
+            assert!(!text.contains("Flink"), "{text}");
         }
     }
 

@@ -44,14 +44,18 @@ impl Question<'_> {
 
         if self.warnings > 0 {
             lines.push(format!(
-                "More may be lost: see the {} above.",
-                counted(self.warnings, "WARNING")
+                "You may lose more than that: see the {} above.",
+                if self.warnings == 1 {
+                    "warning"
+                } else {
+                    "warnings"
+                }
             ));
         }
         if !self.clusters.is_pair() {
             lines.push(format!(
-                "{}this cannot be undone: failback requires a reverse mirror. To suspend mirroring \
-                 instead, use pause.",
+                "{}a failover cannot be undone, and failback requires a reverse mirror. To suspend \
+                 mirroring instead, run truemirror pause.",
                 self.clusters.prefix()
             ));
         }
@@ -86,10 +90,10 @@ impl Question<'_> {
             format!("With --abandon-source, you lose {amount}, and all later writes to {source}.")
         } else if self.contact == SourceContact::Answers {
             format!(
-                "Not yet mirrored to {destination}: {amount}. The failover catches up first, as \
-                 long as {source} is reachable.\n\
-                 You lose later writes to {source}, open transactions, and the unmirrored records \
-                 of paused or FAILED partitions."
+                "If {source} went down now, you would lose {amount}. As long as it is reachable, \
+                 mirroring catches up before the failover.\n\
+                 You will lose any subsequent writes to {source}, open transactions, and \
+                 unmirrored records in paused or FAILED partitions."
             )
         } else {
             format!(
@@ -105,7 +109,7 @@ impl Question<'_> {
         let advice = match self.contact {
             SourceContact::Answers if self.is_switch_refused => {
                 return Some(
-                    "A switch is currently blocked. To see why, run: truemirror status".to_owned(),
+                    "Switching is currently blocked. To see why, run: truemirror status".to_owned(),
                 );
             }
             SourceContact::Answers => "To avoid data loss, run this instead".to_owned(),

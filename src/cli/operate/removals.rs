@@ -283,7 +283,7 @@ fn known_removal_lines(
     lines.push(if topic.only_at_destination == 0 {
         format!("  no records exist only on {cluster}")
     } else if rescue {
-        format!("  only on {cluster}: {only_here}, saved to a rescue topic first")
+        format!("  only on {cluster}: {only_here}, which will be saved to a rescue topic first")
     } else {
         format!("  only on {cluster}: {only_here}, LOST (rescue = false)")
     });

@@ -8,7 +8,7 @@ use truemirror_terminal::output::counted;
 use super::commit_age;
 use super::layout::labelled;
 
-const BLOCKED: &str = "is blocked";
+const BLOCKED: &str = "blocked";
 
 pub(super) fn both_active(verdict: &Verdict) -> String {
     let rows = [
@@ -80,7 +80,7 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     let mut rows = Vec::new();
     if verdict.stands_by() {
         let failback = if verdict.topic_prefix.is_empty() {
-            "To prepare a failback, run: truemirror reverse"
+            "To prepare for failback, run: truemirror reverse"
         } else {
             "Its topics have a prefix, so failback is not possible"
         };
@@ -137,20 +137,20 @@ fn switch(verdict: &Verdict) -> String {
     let severities = verdict.findings.iter().map(Finding::severity_for_switch);
     match severities.min() {
         Some(Severity::Obstacle) => BLOCKED.to_owned(),
-        Some(Severity::Wait) => "is not ready yet".to_owned(),
-        _ => format!("is ready: truemirror switch {}", verdict.flags_for_all()),
+        Some(Severity::Wait) => "not ready yet".to_owned(),
+        _ => format!("ready: truemirror switch {}", verdict.flags_for_all()),
     }
 }
 
 /// A site that comes back alone cannot know whether the other site became active in the meantime.
 fn failover_without_standby(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
-    let fact = format!("to {standby} is not possible while it is unreachable");
+    let fact = format!("is not possible while {standby} is unreachable");
 
     match verdict.source.given_name() {
         Some(active) if verdict.pair.is_some() && verdict.source.answers == Some(true) => format!(
             "{fact}\n\
-             if the clients were last on {standby}, move them with: truemirror failover --to \
+             if {standby} was the active cluster when it went down, run: truemirror failover --to \
              {active}"
         ),
         _ => fact,
@@ -170,7 +170,7 @@ fn failover(verdict: &Verdict) -> String {
         None => loss_by_older_version(verdict),
     };
     if verdict.has(Code::NoProcess) {
-        format!("needs truemirror running at {standby}, and {loss}")
+        format!("requires truemirror to be running at {standby}, and {loss}")
     } else {
         loss
     }
@@ -258,7 +258,7 @@ mod tests {
             ),
             (
                 |pair| pair.destination.answers = Some(false),
-                "Failover  to eu is not possible while it is unreachable\n",
+                "Failover  is not possible while eu is unreachable\n",
             ),
             (
                 |pair| pair.source.answers = Some(false),
@@ -274,7 +274,7 @@ mod tests {
             ),
             (
                 |pair| obstruct(pair, Code::NoProcess),
-                "Failover  needs truemirror at eu",
+                "Failover  requires truemirror to be running at eu",
             ),
             (
                 |pair| obstruct(pair, Code::TopicPaused),

@@ -170,7 +170,7 @@ pub enum OperateError {
     )]
     NoConsent,
     /// A failover now would lose more than the command line allows.
-    #[error("the loss from a failover is unknown or exceeds your limit: {0}")]
+    #[error("a failover could lose more than your limit allows ({0})")]
     AboveLimit(String),
     /// The command line does not say which mirror it means.
     #[doc(hidden)]

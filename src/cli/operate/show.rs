@@ -410,15 +410,16 @@ fn total_lag(rows: &[Row<'_>]) -> String {
 
     let lags = mirrored.iter().map(|row| row.partition.lag.max(0));
     let behind = lags.fold(0, i64::saturating_add);
+    let noun = if behind == 1 { "record" } else { "records" };
     let records = count(behind).unwrap_or_default();
 
     let is_known = |row: &&Row<'_>| row.partition.lag >= 0 && row.mirror.source_reachable;
     if mirrored.iter().all(is_known) {
-        format!("; lag {records} records")
+        format!("; lag {records} {noun}")
     } else if behind == 0 {
         "; lag unknown".to_owned()
     } else {
-        format!("; lag at least {records} records")
+        format!("; lag at least {records} {noun}")
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn warning(
         let staying: Vec<_> = topics.clone().filter(stays).collect();
         if !staying.is_empty() && topics.any(|name| moving.contains(name)) {
             lines.push(format!(
-                "WARNING: group {} ({}) also reads {}, which this switch leaves on {source}\n",
+                "WARNING: group {} ({}) also reads {}, which will remain on {source}\n",
                 in_prose(&group.name),
                 members(group),
                 abridged(&staying, NAMED_TOPICS)
@@ -103,7 +103,7 @@ mod tests {
     fn an_idle_group_with_a_staying_topic_gets_the_command_for_its_set() {
         assert_eq!(
             warning_for(&["orders"]),
-            "WARNING: group report (idle) also reads payments, which this switch leaves on eu\n\
+            "WARNING: group report (idle) also reads payments, which will remain on eu\n\
              The same applications also use payments. To move the topics together, run: truemirror \
              switch --to us --topics 'orders,payments'\n"
         );

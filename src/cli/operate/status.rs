@@ -317,10 +317,10 @@ mod tests {
     #[test]
     fn the_worst_finding_gives_the_exit_code_and_all_fit_on_a_screen() {
         for (severity, code, words) in [
-            (Severity::Note, 0, "is ready"),
-            (Severity::Task, 4, "is ready"),
-            (Severity::Wait, 1, "is not ready yet"),
-            (Severity::Obstacle, 1, "is blocked"),
+            (Severity::Note, 0, "ready: truemirror switch"),
+            (Severity::Task, 4, "ready: truemirror switch"),
+            (Severity::Wait, 1, "not ready yet"),
+            (Severity::Obstacle, 1, "blocked"),
         ] {
             let findings = vec![Finding::new(severity, Code::RescueTopic, "text", "remedy"); 2_000];
             let status = Status::new(

@@ -29,8 +29,8 @@ use super::{epochs, findings};
 use crate::exit;
 
 /// The page covers the risks that truemirror cannot detect.
-const CHECKLIST: &str =
-    "To avoid skipped records, go through docs/runbook/source-down.md#5-check-the-applications\n";
+const CHECKLIST: &str = "To avoid skipping records, follow the steps in \
+                         docs/runbook/source-down.md#5-check-the-applications\n";
 
 const LEFT_BEHIND: &str =
     "WARNING: the failover leaves records or topics behind. To see them, run: truemirror status\n";

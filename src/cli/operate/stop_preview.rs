@@ -251,7 +251,7 @@ impl<'p> Preview<'p> {
         if let Err(reason) = &self.forecast {
             // The exit code has the result if standard error is closed.
             eprint(&format!(
-                "cannot estimate the loss from a failover: {reason}\n"
+                "cannot estimate the potential data loss: {reason}\n"
             ))
             .ok();
         }

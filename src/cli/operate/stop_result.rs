@@ -189,7 +189,7 @@ impl Results {
         };
         let source = names.source;
         let mut lines = vec![format!(
-            "{}{source} {contact}. Left behind on {source}: {left}",
+            "{}{source} {contact}. The failover left behind {left}",
             clusters.prefix()
         )];
 
@@ -227,7 +227,7 @@ impl Results {
             text.push_str(&dead_source_warning(names));
         } else if let count @ 1.. = short_topics.count() {
             text.push_str(&format!(
-                "WARNING: do not wipe the disks of {source}. It may have records in {} that are \
+                "WARNING: do not wipe the disks on {source}. It may have records in {} that are \
                  missing on {destination}.\n",
                 counted(count, "topic")
             ));
@@ -302,7 +302,7 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
         destination,
     } = names;
     format!(
-        "WARNING: do not wipe the disks of {source}. Its latest records, consumer offsets and \
+        "WARNING: do not wipe the disks on {source}. Its latest records, consumer offsets and \
          topics may be missing on {destination}.\n"
     )
 }
@@ -399,7 +399,7 @@ mod tests {
         assert_eq!(
             [lines[0], lines[1], lines[6]],
             [
-                "eu was reachable. Left behind on eu: 55 records",
+                "eu was reachable. The failover left behind 55 records",
                 "  orders-2 ends at offset 100 and is missing 40 records; it was PAUSED or FAILED",
                 "  1 more partition; run the command again with --json to see all",
             ]
@@ -424,7 +424,7 @@ mod tests {
         assert_eq!(dead.owed_above(None, NAMES), None);
         assert!(
             dead.warnings(NAMES)
-                .starts_with("WARNING: eu does not answer")
+                .starts_with("WARNING: do not wipe the disks on eu")
         );
     }
 

@@ -183,7 +183,8 @@ impl SwitchCommand<'_> {
                 ", and the"
             };
             eprint(&format!(
-                "The switch makes {destination} active{whose} clients must move off {source}.\n"
+                "The switch makes {destination} active{whose} clients must be moved from \
+                 {source}.\n"
             ))?;
             self.consent.obtain(&format!("switch to {destination}"))?;
             result = self.send(Request::Switch).await?;
@@ -233,7 +234,7 @@ impl SwitchCommand<'_> {
 
         let clients = if verdict.is_source_active {
             format!(
-                ", and the clients of mirrored topics stay on {}.",
+                ", and {} is still active for the mirrored topics.",
                 self.clusters.names().source
             )
         } else {

@@ -219,7 +219,7 @@ fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), Operat
         let are_clients_at_source =
             verdict.source.active_topics > 0 && verdict.destination.active_topics == 0;
         let text = if are_clients_at_source {
-            format!("{to} is unreachable, so the clients stay on {from}")
+            format!("{to} is unreachable, so {from} remains active")
         } else {
             format!(
                 "{to} is unreachable. To move the clients to {from}, run: truemirror failover \

@@ -14,8 +14,8 @@ use truemirror_terminal::output::{counted, to_json};
 use crate::exit;
 
 /// truemirror cannot detect either case, so this is the one warning of every replay.
-const DUPLICATES: &str = "Consumers see a record twice if its producer resent it, or if a replay \
-                          is interrupted and they do not use read_committed.";
+const DUPLICATES: &str = "consumers will see a record twice if its producer resent it, or if a \
+                          replay is interrupted and they do not use read_committed.";
 
 const DELETE_WHOLE: &str =
     "The active cluster now has all records from these rescue topics. To delete them, run:";
@@ -107,9 +107,9 @@ impl Row {
         }
         if outcome.gets_first_markers {
             warnings.push(format!(
-                "{topic} has no transactions so far, and a replay writes transaction markers. \
-                 kafka-go, and kafka-python before 2.1, deliver each marker as a binary message: \
-                 docs/reference/clients.md"
+                "{topic} has not been used with transactions, but a replay writes transaction \
+                 markers. kafka-go and kafka-python versions earlier than 2.1 deliver each marker \
+                 as a binary message: docs/reference/clients.md"
             ));
         }
         if outcome.gets_new_timestamps {

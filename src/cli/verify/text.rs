@@ -162,15 +162,15 @@ fn summary(report: &VerifyReport) -> String {
             .count()
     };
     let mut text = format!(
-        "{}, {} records ({}) in {:.1} s: ",
+        "{}, {} ({}) in {:.1} s: ",
         counted_with_separators(report.partitions.len(), "partition"),
-        HumanCount(report.records()),
+        counted_with_separators(report.records(), "record"),
         DecimalBytes(report.bytes()),
         report.duration.as_secs_f64()
     );
 
     if report.is_equal() {
-        text.push_str("all equal");
+        text.push_str("all records match");
     } else {
         let errors: Vec<String> = [
             (report.missing_topics.len(), "topic", "missing"),
@@ -185,26 +185,29 @@ fn summary(report: &VerifyReport) -> String {
         text.push_str(&errors.join(", "));
     }
 
-    let filled = HumanCount(report.filled_offsets());
-    if filled.0 > 0 {
+    let filled = report.filled_offsets();
+    if filled > 0 {
         text.push_str(&format!(
-            "; {filled} offsets hold fillers because consumers see no record there on the source"
+            "; fillers occupy {}, where consumers of the source see no record",
+            counted_with_separators(filled, "offset")
         ));
     }
-    let lag = HumanCount(unsigned(report.lag_offsets()));
-    if lag.0 > 0 {
-        text.push_str(&format!("; the destination is {lag} offsets behind"));
+    let lag = unsigned(report.lag_offsets());
+    if lag > 0 {
+        let lag = counted_with_separators(lag, "offset");
+        text.push_str(&format!("; the destination is {lag} behind"));
     }
     text
 }
 
-fn with_separators(number: usize) -> HumanCount {
-    HumanCount(u64::try_from(number).unwrap_or(u64::MAX))
+fn with_separators(number: impl TryInto<u64>) -> HumanCount {
+    HumanCount(number.try_into().unwrap_or(u64::MAX))
 }
 
-fn counted_with_separators(number: usize, noun: &str) -> String {
-    let ending = if number == 1 { "" } else { "s" };
-    format!("{} {noun}{ending}", with_separators(number))
+fn counted_with_separators(number: impl TryInto<u64>, noun: &str) -> String {
+    let number = with_separators(number);
+    let ending = if number.0 == 1 { "" } else { "s" };
+    format!("{number} {noun}{ending}")
 }
 
 fn unsigned(number: i64) -> u64 {
@@ -254,7 +257,7 @@ mod tests {
         assert_eq!(few.lines().count(), 6, "{few}");
         assert!(
             few.ends_with(
-                "\nmirror m: 3 partitions, 3,000 records (192.00 kB) in 1.5 s: all equal\n"
+                "\nmirror m: 3 partitions, 3,000 records (192.00 kB) in 1.5 s: all records match\n"
             ),
             "{few}"
         );

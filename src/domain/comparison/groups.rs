@@ -62,7 +62,7 @@ fn offset_difference(
     };
 
     let detail = format!(
-        "offset {source_offset} in {name} on {}, and {} on {}",
+        "committed offset {source_offset} for {name} on {}, but {} on {}",
         clusters.source,
         copied.map_or_else(|| "none".to_owned(), |offset| offset.to_string()),
         clusters.destination

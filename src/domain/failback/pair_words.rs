@@ -42,11 +42,11 @@ impl Names {
     pub fn run_step(&self) -> String {
         let site = &self.destination;
         if self.is_one_file {
-            return format!("start it on a host at {site}: truemirror run --site {site}");
+            return format!("start truemirror on a host at {site}: truemirror run --site {site}");
         }
 
         format!(
-            "start it on a host at {site}, with the same state.topic and group.id in the \
+            "start truemirror on a host at {site}, with the same state.topic and group.id in the \
              configuration of mirror {} (truemirror reverse generates it): truemirror run",
             self.mirror
         )
@@ -67,10 +67,10 @@ impl Names {
             Link::Mutual => return None,
             Link::Unreadable => (
                 format!(
-                    "truemirror has not read the topic {state_topic} on {source}, so it will not \
-                     start mirroring more topics to {destination}"
+                    "truemirror has been unable to read the {state_topic} topic on {source}, so it \
+                     will not start mirroring any additional topics to {destination}"
                 ),
-                format!("if {source} is reachable, grant Read and Describe on this topic there"),
+                format!("if {source} is reachable, grant Read and Describe on that topic"),
             ),
             Link::NeverRan => (
                 format!("truemirror has never run at {source}, so nothing is mirrored to {source}"),
@@ -130,7 +130,7 @@ impl Names {
                 self.choice(start).join("; ")
             ),
             WaitCause::NoActiveCluster => format!(
-                "both clusters have the topic, and neither has been made active; {}",
+                "the topic exists on both clusters, but neither cluster has been made active; {}",
                 self.starts(start).join("; ")
             ),
             WaitCause::Deleted => format!(
@@ -153,10 +153,14 @@ impl Names {
     /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
         const MOVE_CLIENTS: &str = "move all clients to one cluster, then run one of these \
-                                    commands. It shows what it will remove and asks first";
+                                    commands. Each one shows what it will remove and prompts for \
+                                    confirmation";
 
         let keep = |kept, other, mirror| {
-            format!("to keep {kept}, log in at {other} and {}", start(mirror))
+            format!(
+                "to keep {kept} active, log in to a host at {other} and {}",
+                start(mirror)
+            )
         };
         let mut choices = [
             keep(&self.source, &self.destination, &self.mirror),

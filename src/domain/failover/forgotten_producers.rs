@@ -484,7 +484,7 @@ mod tests {
         watch.producers[1].transactional_id = Some("a\"\n".into());
         assert_eq!(
             watch.late_writes().unwrap().to_string(),
-            r#"the source got 4 records after the stop, from producer id 7, producer id 8 (transactional.id "a\"\n")"#
+            r#"the source received 4 records after the stop, from producer id 7, producer id 8 (transactional.id "a\"\n")"#
         );
         assert_eq!(watch.ended().late_writes(), None);
     }

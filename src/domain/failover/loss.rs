@@ -160,7 +160,7 @@ fn rounded_up(time: Duration) -> String {
 impl Unknown {
     pub fn in_words(self, clusters: BySide<&str>) -> String {
         let words = match self {
-            Self::StatesUnread => "a state topic has not been read completely",
+            Self::StatesUnread => "a state topic has not been fully loaded",
             Self::SourceSilent => return format!("{} is unreachable", clusters.source),
             Self::DestinationSilent => return format!("{} is unreachable", clusters.destination),
             Self::OtherSource => {

@@ -410,8 +410,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                     Reason::new(
                         Code::ReplicaHasFillers,
                         format!(
-                            "waits for broker {broker}, which is not in sync and can have \
-                             fillers"
+                            "waiting for broker {broker}, which is not in sync and can have fillers"
                         ),
                     )
                     .with_remedy("start it, or move its replica with kafka-reassign-partitions.sh")
@@ -436,8 +435,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 "waiting for cleanup.policy=delete on the destination before filling the holes"
             }
             (FillStage::Closing, _, _) if !run.is_confirmed => {
-                "holes are filled; waiting for the topic's other partitions, and for the replicas \
-                 to apply segment.ms=1"
+                "empty offsets have been filled; waiting for the topic's other partitions, and for \
+                 the replicas to apply segment.ms=1"
             }
             _ => return None,
         };
@@ -1063,7 +1062,7 @@ mod tests {
             assert_eq!(step(&mut bulk, &down(Cleaning, limit + 1)), (last, gate));
             let reason = bulk.reason(at(limit + 1)).unwrap();
             assert!(reason.is(Code::ReplicaHasFillers));
-            assert!(reason.facts.starts_with("waits for broker 2"));
+            assert!(reason.facts.starts_with("waiting for broker 2"));
         }
     }
 }

@@ -150,7 +150,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let replica = self.slowest()?;
         let broker = replica.broker;
         let position = replica.position;
-        let what = format!("waits for the cleaner of broker {broker}");
+        let what = format!("waiting for the log cleaner on broker {broker}");
         let error = replica.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
 
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(scans.due(&[ONE, TWO], at(11)), []);
         assert_eq!(
             scans.reason(at(11)).unwrap().message(),
-            "waits for the cleaner of broker 2, 0 to 99: 100 left (no response)"
+            "waiting for the log cleaner on broker 2, 0 to 99: 100 left (no response)"
         );
         assert_eq!(scans.due(&[ONE, TWO], at(12)), [(TWO, 0..100)]);
         scans.scanned(TWO, Ok(40), || false, at(12));

@@ -62,7 +62,7 @@ impl SwitchStep {
     pub fn words(self, fence: bool) -> &'static str {
         match self {
             Self::Check => "check",
-            Self::Quiet if fence => "set the write fence",
+            Self::Quiet if fence => "apply the write fence",
             Self::Quiet => "wait for writes to stop",
             Self::Records => "mirror remaining records",
             Self::Commits => "sync consumer offsets",

@@ -111,7 +111,7 @@ impl ClusterAcls {
 
         (!names.is_empty()).then(|| {
             format!(
-                "ACLs allow Write to {}",
+                "principals with Write permission: {}",
                 abridged(&Vec::from_iter(names), 10)
             )
         })

@@ -125,7 +125,7 @@ async fn elect(
                 partition = partition.partition,
                 ?replicas,
                 %reason,
-                "cannot restore the replica order after the elections: truemirror retries"
+                "cannot restore the replica order after the elections, retrying"
             );
         }
     }

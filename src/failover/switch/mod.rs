@@ -106,7 +106,7 @@ impl Periodic for SwitchJob<'_> {
             () = coordinator_moved => None,
             outcome = self.resume() => Some(outcome),
         };
-        debug!(%mirror, ?outcome, "a switch has left this process");
+        debug!(%mirror, ?outcome, "this process no longer coordinates the switch");
 
         let cannot_record = matches!(outcome, None | Some(Err(Interrupted::Unavailable(_))));
         if cannot_record {

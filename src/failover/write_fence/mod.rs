@@ -246,12 +246,14 @@ impl WriteFence {
 
     fn describe(&self, topics: &[Arc<str>], state: FenceState) -> String {
         let next = match state {
-            FenceState::Standing => "It stays until a reverse mirror takes it over",
+            FenceState::Standing => {
+                "It remains in place, and a reverse mirror will manage it if you start one"
+            }
             _ => "It is no longer needed, and truemirror will remove it as soon as it can",
         };
         format!(
-            "the write fence of a switch denies Write for {} on {}. {next}. To remove it manually, \
-             run: {}",
+            "the write fence applied during the switch blocks writes to {} on {}. {next}. To \
+             remove it manually, run: {}",
             in_words(topics),
             self.context.source.name(),
             self.context.source.tools().allow_writes_to_each(topics)

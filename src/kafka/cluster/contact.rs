@@ -104,7 +104,7 @@ impl Contact {
                 mirror = %self.mirror,
                 side = %self.side,
                 error = %message,
-                "cluster cannot be reached: truemirror retries"
+                "cluster cannot be reached, retrying"
             );
         }
     }

@@ -278,7 +278,10 @@ mod tests {
                 }),
             };
             assert_eq!(chain(&error).to_string(), wanted);
-            assert_eq!(error.is_access_failure(), wanted.starts_with("eu answers"));
+            assert_eq!(
+                error.is_access_failure(),
+                wanted.starts_with("eu is reachable")
+            );
         }
     }
 }

@@ -252,7 +252,7 @@ impl Calls {
             members: vec![MemberIdentity {
                 member_id: Arc::clone(member_id),
                 group_instance_id: Some(Arc::clone(&self.instance_id)),
-                reason: Some("the sidecar was told to leave".into()),
+                reason: Some("the process is leaving the group".into()),
             }],
         };
         let response = connection.call(&request, self.short_timeout()).await?;

@@ -191,7 +191,7 @@ impl GroupMember {
         let group = &self.options.group_id;
         if self.failures >= warning_threshold && !self.warned {
             self.warned = true;
-            warn!(%group, error = %message, "cannot join the group: truemirror retries");
+            warn!(%group, error = %message, "cannot join the group, retrying");
         } else {
             debug!(%group, failures = self.failures, error = %message, "group call failed");
         }

@@ -113,8 +113,8 @@ pub enum GroupError {
     /// Another process has joined with our id and taken our place.
     #[error(
         "another process with group.member_id {sidecar_id:?} joined group {group_id:?} and took \
-         over the partitions of this process; stop one of the two processes, or give one of them \
-         another group.member_id"
+         over the partitions of this process; stop one of the two processes, or give one of them a \
+         different group.member_id"
     )]
     Fenced {
         /// The group.

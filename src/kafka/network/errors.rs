@@ -215,7 +215,7 @@ pub enum ConnectError {
         after: Duration,
     },
     /// The connection is open, but the broker did not name its versions.
-    #[error("{address} accepts connections, but does not respond to Kafka requests")]
+    #[error("{address} accepts connections but does not respond to Kafka requests")]
     Setup {
         /// The address of the broker.
         address: Address,

@@ -34,7 +34,7 @@ pub enum LookUpCause {
     Connect(ConnectError),
     #[error("{}", chain(.0))]
     Request(RequestError),
-    #[error("the response lacks the partition")]
+    #[error("the partition is missing from the response")]
     LeftOut,
     #[error("{0}")]
     Refused(ErrorCode),

@@ -346,7 +346,7 @@ impl LogAppender {
 
         let response = connection.enqueue_produce(&request, self.request_timeout);
         let response = response.await.inspect_err(|error| {
-            debug!(partition = %self.partition, error = %chain(error), "append was not answered");
+            debug!(partition = %self.partition, error = %chain(error), "append received no response");
         });
 
         let topics = response.ok()?.responses;

@@ -243,7 +243,7 @@ impl VisibleReader {
                 source,
             });
         }
-        debug!(partition = %self.partition, error = %source, "damaged answer, asked again");
+        debug!(partition = %self.partition, error = %source, "corrupt response, retrying");
         Ok(())
     }
 

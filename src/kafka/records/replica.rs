@@ -21,7 +21,7 @@ const FETCH_BYTES: i32 = 1 << 20;
 pub enum ReplicaError {
     #[error("{}", chain(.0))]
     Fetch(FetchError),
-    #[error("broker {broker} gives no batch of {partition} from offset {offset} on: {cause}")]
+    #[error("broker {broker} returned no batch for {partition} at offset {offset}: {cause}")]
     NoBatch {
         broker: BrokerId,
         partition: TopicPartition,
@@ -33,7 +33,7 @@ pub enum ReplicaError {
 /// Why a response to Fetch has no batch.
 #[derive(Debug, thiserror::Error)]
 pub enum NoBatchCause {
-    #[error("its response lacks the partition")]
+    #[error("the partition is missing from its response")]
     LeftOut,
     #[error("{0}")]
     Refused(ErrorCode),

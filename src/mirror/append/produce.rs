@@ -298,7 +298,7 @@ impl Request {
         effects.send(async move {
             let response = pending.await;
             let lost = response.as_ref().err().map(|error| {
-                debug!(broker = %lane.broker, error = %chain(error), "append got no response");
+                debug!(broker = %lane.broker, error = %chain(error), "append received no response");
                 match error {
                     RequestError::TimedOut { .. } => "timeout",
                     _ => "connection",

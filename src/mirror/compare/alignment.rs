@@ -177,8 +177,8 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
     Some(format!(
-        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet; \
-         wait, or stop that mirror"
+        "mirror {mirror} is still syncing the source topic, and the partition is not MIRRORING \
+         there yet; wait, or stop that mirror"
     ))
 }
 

@@ -82,7 +82,7 @@ pub(crate) fn tail_read(
     let unconfirmed = match unconfirmed.map_err(|error| *error) {
         Ok(unconfirmed) => unconfirmed,
         Err(error @ (ReadError::Unavailable { .. } | ReadError::NotYet { .. })) => {
-            debug!(partition = %partition.name(), error = %chain(&error), "end of the copy not read");
+            debug!(partition = %partition.name(), error = %chain(&error), "cannot read the last records on the destination");
             return partition.drive(effects, |machine| machine.compared(Comparison::Unavailable));
         }
         // No retry would help, and a failover must not hang. A comparison reports the error.

@@ -207,8 +207,8 @@ fn evaluate(
             partition = name.partition,
             offset,
             reason = difference.reason,
-            "the copy differs from the source in a comparison; truemirror compares these offsets \
-             again"
+            "verification found a difference from the source; truemirror will compare these \
+             offsets again"
         );
     }
 

@@ -93,8 +93,8 @@ impl Partition {
             from_offset = from,
             to_offset = last,
             offsets,
-            "the source removed these offsets before they were copied; truemirror fills them and \
-             raises the log start of the copy"
+            "the source removed these offsets before they were mirrored; truemirror fills them and \
+             advances the log start offset on the destination"
         );
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
     }
@@ -139,9 +139,9 @@ impl Partition {
                 offset = from,
                 %behind,
                 %kept,
-                "the copy lagged for longer than the source keeps deletions \
-                 (delete.retention.ms): some may have been missed, and the copy may still have \
-                 records that the source deleted; truemirror recover acknowledges this"
+                "mirroring lagged for longer than the source keeps tombstones \
+                 (delete.retention.ms): some may have been missed, and the destination may still \
+                 have records that the source deleted; truemirror recover acknowledges this"
             );
             self.record_loss(
                 DataLoss {

@@ -13,9 +13,9 @@ use super::Partition;
 /// A response about the groups of the destination counts for this long.
 const READERS_LAST: Duration = Duration::from_secs(10);
 
-const REFUSED: &str = "the destination refuses DeleteRecords";
+const REFUSED: &str = "the destination denies DeleteRecords";
 
-/// Whether a group reads the topic at the destination.
+/// Whether a group is consuming the topic on the destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
     Nobody,
@@ -115,11 +115,11 @@ impl Partition {
         }
         let (cause, remedy) = match reader {
             Reader::Group(group) => (
-                format!("group {group} reads the topic at the destination"),
+                format!("group {group} is consuming the topic on the destination"),
                 "stop its consumers",
             ),
             Reader::Unknown(error) => (
-                format!("a group may read the topic at the destination ({error})"),
+                format!("a group may be consuming the topic on the destination ({error})"),
                 "let truemirror describe all groups and stop the consumers",
             ),
             Reader::Nobody if is_refused => (REFUSED.to_owned(), "grant Delete on the topic"),

@@ -115,7 +115,7 @@ impl Leading {
             broker, end, goal, ..
         } = led.order;
         let facts = match (led.begun_at, &led.permits) {
-            (None, _) => format!("waiting for a takeover as broker {broker}"),
+            (None, _) => format!("waiting to join the cluster as broker {broker}"),
             (Some(_), None) => {
                 format!("waiting for truemirror, as broker {broker}, to hand the partition back")
             }

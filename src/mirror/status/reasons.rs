@@ -432,7 +432,7 @@ mod tests {
         assert_names(
             &mut harness,
             Limits::default(),
-            "destination broker 1 appends",
+            "the append rate of destination broker 1",
         );
         let backing_off = [harness.lane(key)].into();
         assert_names(

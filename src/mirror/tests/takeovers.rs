@@ -70,7 +70,10 @@ async fn only_a_slow_hole_gets_a_takeover() {
 async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
-    assert_eq!(harness.reason(key), "waiting for a takeover as broker 900");
+    assert_eq!(
+        harness.reason(key),
+        "waiting to join the cluster as broker 900"
+    );
     harness.pass(TICK);
     let reason = harness.reason(key);
     assert!(

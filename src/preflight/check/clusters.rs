@@ -220,8 +220,8 @@ fn remedy(error: &ConnectError) -> &'static str {
             "correct the host name, or make it resolvable from this host"
         }
         ConnectError::Tcp { .. } => {
-            "check that the broker is running and listening on this port, and that no firewall \
-             rejects the connection"
+            "check that the broker is running and listening on this port, and that no firewall is \
+             blocking the connection"
         }
         ConnectError::TimedOut { .. } => {
             "check that the host is up, that no firewall drops packets, and that connect_timeout \

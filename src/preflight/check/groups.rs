@@ -14,6 +14,7 @@ use truemirror_kafka::consumer_groups::configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
 };
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
+use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::cause::RowCause;
@@ -144,7 +145,7 @@ async fn configs(
         report.ok(
             CONFIGS,
             label,
-            format!("AlterConfigs for {} groups", groups.len()),
+            format!("AlterConfigs for {}", counted(groups.len(), "group")),
         );
     } else {
         warn(destination, &["DescribeConfigs", "AlterConfigs"], &lacking);
@@ -180,7 +181,10 @@ async fn check_visible(
     let label = clusters.mirror.name.as_str();
     let source = clusters.source;
     if !groups.is_empty() {
-        let found = format!("{} groups match: {}", groups.len(), some(groups));
+        let found = match groups.len() {
+            1 => format!("1 group matches: {}", some(groups)),
+            count => format!("{count} groups match: {}", some(groups)),
+        };
         return report.ok(CHECK, label, found);
     }
 
@@ -260,7 +264,7 @@ async fn check_commit_right(
         return report.ok(
             CHECK,
             label,
-            format!("Read for {} groups", some_groups.len()),
+            format!("Read for {}", counted(some_groups.len(), "group")),
         );
     }
 

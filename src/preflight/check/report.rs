@@ -140,7 +140,7 @@ impl CheckReport {
         self.rows.push(Row {
             check: check.to_owned(),
             label: label.to_owned(),
-            title: None,
+            title: title_of(check),
             place: None,
             result,
             found: found.text,
@@ -156,6 +156,15 @@ impl CheckReport {
 /// The first names, and the number of the other names.
 pub(super) fn some<T: AsRef<str>>(names: &[T]) -> String {
     abridged(names, 5)
+}
+
+/// A clearer title for a check whose released name is obscure.
+fn title_of(check: &str) -> Option<&'static str> {
+    match check {
+        "groups of a repair" => Some("consumer groups"),
+        "right to write markers" => Some("permission to write markers"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ impl<'r> Entry<'r> {
             .collect();
         if !subjects.is_empty() {
             let count = subjects.len();
-            lines.push(format!("{count} more like this: {}", some(&subjects)));
+            lines.push(format!("also affects {count} more: {}", some(&subjects)));
         }
         if !first.is_remedy_in_found {
             lines.push(first.what_to_do.clone());
@@ -187,7 +187,7 @@ mod tests {
             Vec::from_iter(text.lines().map(str::trim)),
             [
                 "FAIL  topics (m): a: refused",
-                "2 more like this: b, c",
+                "also affects 2 more: b, c",
                 "repair",
                 "FAIL  topics (m): a: hidden",
                 "3 OK, 0 WARN, 2 FAIL (--verbose shows all checks)"

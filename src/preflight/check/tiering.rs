@@ -60,7 +60,7 @@ pub(super) async fn check(
 
 fn remedy(clusters: &MirrorClusters<'_>, has_tiered_storage: Option<bool>) -> String {
     let destination = clusters.destination.name();
-    let disks = format!("size the disks of {destination} for the whole topic");
+    let disks = format!("size the disks on {destination} for the whole topic");
     if has_tiered_storage == Some(false) {
         return disks;
     }

@@ -38,6 +38,7 @@ pub(super) async fn check(
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     let found = match names.len() {
         0 => "no topic matches".to_owned(),
+        1 => format!("1 topic matches: {}", some(&names)),
         count => format!("{count} topics match: {}", some(&names)),
     };
     report.ok("topics", label, found);

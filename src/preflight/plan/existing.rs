@@ -19,6 +19,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
+use truemirror_terminal::output::counted;
 
 use super::moved_groups::MovedGroups;
 use super::rows::{Action, Row};
@@ -301,24 +302,28 @@ fn removal_rows(
     } = removal;
     let row = |action, message: String| clusters.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };
-    let records = format!("{at_most}{} records", amount.records);
+    let records = format!("{at_most}{}", counted(amount.records, "record"));
     let source = clusters.source.name();
     let destination = clusters.destination.name();
     let count = amount.only_at_destination;
+    let records_exist = match count {
+        1 => "1 record exists".to_owned(),
+        _ => format!("{count} records exist"),
+    };
     let fate = match (count, clusters.mirror.policy.rescue) {
         (0, _) => format!("no records exist only on {destination}"),
         (_, true) => format!(
-            "{count} records exist only on {destination}, and will be saved to a rescue topic first"
+            "{records_exist} only on {destination}, and will be saved to a rescue topic first"
         ),
-        (_, false) => format!(
-            "{count} records exist only on {destination}, and will be lost (rescue = false)"
-        ),
+        (_, false) => {
+            format!("{records_exist} only on {destination}, and will be lost (rescue = false)")
+        }
     };
 
     // After a failover, a pair is expected to have such records. Their number explains the repair
     // better than the content of the first one.
     let reason = if count > 0 && clusters.config.other_site.is_some() {
-        format!("it has diverged from the topic on {source}")
+        format!("the topic has diverged from the one on {source}")
     } else {
         reason.clone()
     };
@@ -330,8 +335,8 @@ fn removal_rows(
             .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(
-            "{reason}; {fate}; none of its {records} will be removed until this is resolved: \
-             {obstacles}"
+            "{reason}; {fate}; none of the topic's {records} will be removed until this is \
+             resolved: {obstacles}"
         );
         return vec![row(Action::Refused, message)];
     }
@@ -354,9 +359,9 @@ fn removal_rows(
             format!("{source} does not have them")
         };
         let message = format!(
-            "partition {partition}: truemirror will remove {} records from offset {} to {}, \
-             because {cause} (on_divergence = \"truncate\"); {fate}",
-            cut.records,
+            "partition {partition}: truemirror will remove {} from offset {} to {}, because \
+             {cause} (on_divergence = \"truncate\"); {fate}",
+            counted(cut.records, "record"),
             cut.from,
             cut.end.saturating_sub(1)
         );

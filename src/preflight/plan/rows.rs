@@ -231,9 +231,9 @@ mod tests {
         assert!(plan.failed());
         let text = plan.to_string();
         for part in [
-            "by hand",
+            "manual step",
             "kafka-configs.sh",
-            "widen",
+            "add partitions",
             "orders",
             "has 5",
             "blocked or unknown: 1",

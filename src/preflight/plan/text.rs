@@ -7,7 +7,7 @@ use truemirror_config::Config;
 use truemirror_domain::side::BySide;
 use truemirror_terminal::output::{abridged, grouped};
 
-use super::rows::{ALL, Action, Plan, Row};
+use super::rows::{ALL, Action, Plan, Row, TOPIC};
 use crate::clauses;
 
 /// A longer list of names gets a line for each.
@@ -101,13 +101,15 @@ fn entry(row: &Row, others: &[&Row]) -> String {
 
     let (mut title, change) = if row.action == Action::Hold && !others.is_empty() {
         let change = "override for mirroring, until a switch or failover";
-        (vec!["configs", &names], change.to_owned())
+        (vec!["configs for", &names], change.to_owned())
     } else {
         below.extend(clauses::lines(&row.remark).into_iter().map(str::to_owned));
-        let kind = if row.is_about_cluster() {
-            "cluster"
-        } else {
-            row.what
+        let kind = match row.what {
+            _ if row.is_about_cluster() => "cluster",
+            TOPIC if subjects.len() > 1 => "topics",
+            "group offsets" => "consumer offsets for",
+            "held config" => "config",
+            what => what,
         };
         (vec![kind, &names, key], change(row))
     };
@@ -119,12 +121,20 @@ fn entry(row: &Row, others: &[&Row]) -> String {
 }
 
 fn change(row: &Row) -> String {
-    let action = row.action;
+    // The `Display` of an action is part of the released API, so it keeps its short words.
+    let action = match row.action {
+        Action::Widen => "add partitions".to_owned(),
+        Action::Hold => "override".to_owned(),
+        Action::Leave => "no change".to_owned(),
+        Action::ByHand => "manual step".to_owned(),
+        Action::Refused => "blocked".to_owned(),
+        other => other.to_string(),
+    };
     match (&row.from, &row.to) {
         (Some(from), Some(to)) => format!("{action} ({from} -> {to})"),
         (Some(from), None) => format!("{action} (currently {from})"),
         (None, Some(to)) => format!("{action} ({to})"),
-        (None, None) => action.to_string(),
+        (None, None) => action,
     }
 }
 

@@ -11,6 +11,7 @@ use truemirror_domain::topics::desired::{
     HeldRule, SourceConfigs, TopicAction, Values, held_configs, is_copied, next_step,
     restored_configs,
 };
+use truemirror_terminal::output::counted;
 
 use super::rows::{Action, Row, TOPIC};
 use crate::survey::MirrorClusters;
@@ -40,7 +41,10 @@ pub(super) fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Vec<
         let message = if clusters.states.finished(&mirror.into()).is_empty() {
             format!("no topic on {source} matches mirror.topics.include")
         } else {
-            format!("truemirror finish has ended mirroring for all selected topics on {source}")
+            format!(
+                "mirroring of all included topics on {source} was permanently stopped by \
+                 truemirror finish"
+            )
         };
         return vec![clusters.row(TOPIC, "", Action::Leave).remark(message)];
     }
@@ -160,7 +164,8 @@ pub(super) fn created<'c>(
     );
     let topic = Row::new(mirror, TOPIC, name, Action::Create);
     let topic = topic.to(format!(
-        "{partitions} partitions, replication factor {factor}"
+        "{}, replication factor {factor}",
+        counted(partitions, "partition")
     ));
     let configs = configs.map(|(key, value)| {
         Row::new(mirror, "config", format!("{name} {key}"), Action::Set).to(&**value)

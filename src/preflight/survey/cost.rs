@@ -564,7 +564,7 @@ mod tests {
             topic(Kind::Holes, &[11_000_000; 6]),
         ];
         let total = append.total(&topics, &[]).unwrap();
-        assert_has(&total.found, &["2 topics take about 21m and", "1 host"]);
+        assert_has(&total.found, &["2 topics takes about 21m and", "1 host"]);
         assert_has(&total.faster.unwrap(), &["about 5s:", "broker_id = 900"]);
         let led = setup(Method::Takeover).total(&topics, &[]).unwrap();
         assert_eq!(led.faster, None);

@@ -16,7 +16,8 @@ use crate::words::{for_command, in_words};
 /// The released versions that do not know a finish, and would take its stop for a failover.
 const OLDER_VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
-const REPEAT: &str = "wait a minute, resolve what truemirror status reports, and try again";
+const REPEAT: &str =
+    "wait a minute, resolve any issues reported by truemirror status, and try again";
 
 /// A blocker about these topics, unless there are none.
 fn blocker(code: Code, topics: &[Arc<str>], fact: &str, remedy: &str) -> Option<Finding> {
@@ -202,7 +203,7 @@ impl MirrorView<'_> {
             })
         });
         let fact = format!(
-            "{} has received writes since the topic moved",
+            "{} has received writes since the switch or failover",
             self.source.name()
         );
         blocker(Code::WritesAfterStop, &moved, &fact, REPEAT)

@@ -225,7 +225,7 @@ impl MirrorView<'_> {
         }
         script.step(
             "Delete truemirror's own topics and groups. A group can be deleted once its session \
-             timeout has passed.",
+             timeout has expired.",
             commands,
         );
         script.step(

@@ -308,7 +308,8 @@ impl LossMeter<'_> {
         let partition = &pair.partition;
         counted
             .inspect_err(|error| {
-                debug!(%partition, error = %chain(error), "copy not compared with the source");
+                debug!(%partition, error = %chain(error), "cannot compare the destination with the \
+                                                           source");
             })
             .ok()
     }

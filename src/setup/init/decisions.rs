@@ -23,8 +23,8 @@ pub(super) fn repair_in_pair(standby: &Detected) -> Repair {
     Repair {
         policy,
         effect: format!(
-            "If records exist only on the standby {name}, truemirror saves them to a rescue topic, \
-             then {removal}."
+            "If {name} diverges while it is the standby, truemirror saves its extra records to a \
+             rescue topic, then {removal}."
         ),
     }
 }

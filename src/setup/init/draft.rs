@@ -58,9 +58,10 @@ impl Detected {
         let name = &self.name;
         Some(if self.may_have_authorizer {
             format!(
-                "{name} lists no topics: its authorizer hides all topics that {} is not allowed to \
-                 describe.\n  \
-                 At the end, init prints the commands that grant access to the topics you select",
+                "no topics are visible on {name}: its authorizer hides all topics that {} is not \
+                 allowed to describe.\n  \
+                 When it finishes, init prints the commands that grant access to the topics you \
+                 select",
                 self.principal
             )
         } else {

@@ -72,7 +72,7 @@ pub enum InitError {
         path: PathBuf,
     },
     /// A file cannot be written.
-    #[error("cannot write {}: {source}; choose another place with --config", path.display())]
+    #[error("cannot write {}: {source}; choose another path with --config", path.display())]
     Write {
         /// The file.
         path: PathBuf,
@@ -88,15 +88,15 @@ pub enum InitError {
         remedy: String,
     },
     /// Both addresses lead to one cluster.
-    #[error("both addresses lead to the same cluster, {id}: correct one of them")]
+    #[error("both addresses belong to the same cluster, {id}: correct one of them")]
     SameCluster {
         /// Its id.
         id: Arc<str>,
     },
     /// There is nothing to include.
     #[error(
-        "the active cluster lists no topics: specify them with --topics, or include all with \
-         --topics '.*'"
+        "no topics are visible on the active cluster: specify them with --topics, or include all \
+         with --topics '.*'"
     )]
     NoTopics,
     /// The inputs do not make a valid configuration.

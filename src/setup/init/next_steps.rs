@@ -50,7 +50,7 @@ pub(super) fn next_steps(
     }
     if is_pair {
         steps.push(Step {
-            text: format!("Copy {file}, and the files that it refers to, to a host at each site."),
+            text: format!("Copy {file} and any files it references to a host at each site."),
             commands: Vec::new(),
         });
     }
@@ -63,13 +63,13 @@ pub(super) fn next_steps(
 
     for site in sites {
         let text = format!(
-            "Start truemirror at {}, and leave it running:",
+            "Start truemirror at {} and leave it running:",
             site.cluster.name
         );
         steps.push(step(text, "run", &site.flag()));
     }
     steps.push(step(
-        "See whether a switch would work:".to_owned(),
+        "Check that the standby is ready:".to_owned(),
         "status",
         "",
     ));
@@ -88,7 +88,7 @@ pub(super) fn next_steps(
     out.push('\n');
     for SiteConfig { cluster, config } in sites {
         out.push_str(&format!(
-            "Status page at {}, reachable from its own host: http://{}/\n",
+            "Status page at {}, accessible from localhost only: http://{}/\n",
             cluster.name, config.http.bind
         ));
     }
@@ -129,9 +129,9 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
     };
 
     let mut lines = vec![
-        "Grant the permissions. This needs kafka-acls.sh on your PATH.".to_owned(),
-        "Skip a cluster with allow.everyone.if.no.acl.found=true: new ACLs would lock out its \
-         other clients."
+        "Grant the permissions. This requires kafka-acls.sh on your PATH.".to_owned(),
+        "Skip this step for any cluster with allow.everyone.if.no.acl.found=true: new ACLs would \
+         lock out its other clients."
             .to_owned(),
     ];
     let mut commands = Vec::new();

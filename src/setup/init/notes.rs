@@ -49,9 +49,15 @@ impl Notes {
 
     /// The warnings, and then the harmless notes. `files` names the input.
     pub(super) fn text(&self, files: &str) -> String {
-        let warnings = format!("WARNING: truemirror will behave differently from {files}");
+        let warnings = format!(
+            "WARNING: truemirror will behave differently from MirrorMaker 2 for these settings in \
+             {files}"
+        );
         self.section(Weight::Warning, &warnings)
-            + &self.section(Weight::Harmless, "ignored or different, but harmless")
+            + &self.section(
+                Weight::Harmless,
+                "Settings that are ignored or behave differently (no action needed)",
+            )
     }
 
     fn section(&self, weight: Weight, heading: &str) -> String {

@@ -329,9 +329,9 @@ mod tests {
         for (pairs, schemes, wanted) in [
             (&[][..], &["SASL_SSL"][..], Ok("SSL")),
             (&login, &["SASL_SSL"], Ok("SASL_SSL")),
-            (&login, &["PLAINTEXT"], Err("PLAINTEXT://")),
-            (&[], &["PLAINTEXT", "SSL"], Err("PLAINTEXT://")),
-            (&[("protocol", "PLAINTEXT")], &["SSL"], Err("SSL://")),
+            (&login, &["PLAINTEXT"], Err("the PLAINTEXT://")),
+            (&[], &["PLAINTEXT", "SSL"], Err("the PLAINTEXT://")),
+            (&[("protocol", "PLAINTEXT")], &["SSL"], Err("the SSL://")),
             (&[("protocol", "SSL")], &["SSL"], Ok("SSL")),
         ] {
             match (keys(pairs).with_schemes(schemes), wanted) {

@@ -55,7 +55,7 @@ fn a_topic_that_the_old_cluster_has_lost_blocks_the_failback() {
         stage.start(EAST).await;
 
         let status = stage.run(WEST, "status").await.stdout;
-        assert!(status.contains("is blocked"), "{status}");
+        assert!(status.contains("Switch    blocked"), "{status}");
 
         let start = "start --mirror west-to-east --topics invoices";
         assert!(status.contains(start), "{status}");

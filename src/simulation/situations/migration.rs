@@ -189,7 +189,7 @@ fn a_busy_group_takes_its_progress_in_the_copy_along() {
             EAST,
             "status",
             0,
-            "offset 380 of orders-0 on east, and 70 on west",
+            "the committed offset for orders-0 is 380 on east and 70 on west",
         )
         .await;
         stage.operate(WEST, SECOND_WAVE).await;
@@ -350,7 +350,7 @@ fn finish_waits_for_the_other_site_and_for_rescued_records() {
     play(async |stage| {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;
-        expect(stage, WEST, "finish --yes", 1, "east does not answer").await;
+        expect(stage, WEST, "finish --yes", 1, "east is unreachable").await;
 
         stage.east.start();
         stage.settle().await;

@@ -262,7 +262,7 @@ impl AclCopy {
         if copied + removed > 0 {
             info!(
                 mirror = %self.context.mirror, copied, removed, refused,
-                "ACLs copied to the destination"
+                "ACLs synced to the destination"
             );
         }
 

@@ -122,7 +122,7 @@ impl Denials<'_> {
 
         let tools = self.cluster.tools();
         Err(AclError::failed(format!(
-            "the {} refuses to {what} {rule}: {refusal}{}",
+            "the {} rejected the request to {what} {rule}: {refusal}{}",
             tools.side(),
             remedy(&tools, &refusal)
         )))

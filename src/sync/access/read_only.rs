@@ -76,7 +76,8 @@ fn fail_if_refused(
 
     let remedy = remedy(tools, refusal);
     Err(AclError::failed(format!(
-        "the destination refuses to {what} {}: {refusal} ({} topics){remedy}",
+        "the destination rejected the request to {what} {}: {refusal} (affected topics: \
+         {}){remedy}",
         rule(topic),
         refusals.len()
     )))
@@ -145,7 +146,7 @@ impl ReadOnly {
         let mut refusals = Vec::new();
         for (topic, response) in topics.iter().zip(responses) {
             match response {
-                Ok(()) => debug!(%mirror, %topic, "everybody is denied to write"),
+                Ok(()) => debug!(%mirror, %topic, "Write is denied to all users"),
                 Err(refusal) => {
                     if is_certainly_not_created(&refusal) {
                         not_created.push(Arc::clone(topic));
@@ -477,7 +478,7 @@ impl ReadOnlyCheck {
             };
             debug!(
                 mirror = %self.context.mirror, ?principal,
-                "what truemirror's principal is at the destination"
+                "determined whether truemirror is a superuser on the destination"
             );
             self.principal = Some((principal, Instant::now()));
         }
@@ -567,7 +568,7 @@ mod tests {
             ),
             (
                 ErrorCode::POLICY_VIOLATION,
-                "POLICY_VIOLATION (44) (1 topics)",
+                "POLICY_VIOLATION (44) (affected topics: 1)",
             ),
         ] {
             let logged = fail_if_refused(&tools, "create", &[(&topic, refusal(code))]);

@@ -105,8 +105,8 @@ impl Periodic for StandbyFence {
                     if self.warned.replace(error.clone()).as_ref() != Some(&error) {
                         warn!(
                             %mirror, error,
-                            "cannot fence the standby, so a forgotten producer can write there: \
-                             truemirror retries"
+                            "cannot fence the standby, so a forgotten producer can write there, \
+                             retrying"
                         );
                     }
                 }

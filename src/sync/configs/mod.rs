@@ -231,7 +231,7 @@ impl ReportedJob for ConfigCopy {
             if let Err(error) = self.watch_retention(held.keys()).await {
                 debug!(
                     mirror = %self.context.mirror, error,
-                    "the retention of the copies is looked at again later"
+                    "cannot check the retention of mirrored topics, retrying"
                 );
             }
             return None;
@@ -276,7 +276,7 @@ impl ReportedJob for ConfigCopy {
         if let Err(error) = self.watch_tombstone_retention().await {
             debug!(
                 mirror = %self.context.mirror, error,
-                "how long the source keeps deletions is looked at again later"
+                "cannot read delete.retention.ms on the source, retrying"
             );
         }
     }
@@ -610,7 +610,7 @@ impl ConfigCopy {
             }
         }
         for (topic, set) in set {
-            info!(%mirror, %topic, set = %set.join(" "), "topic configs copied from the source");
+            info!(%mirror, %topic, set = %set.join(" "), "topic configs synced from the source");
         }
 
         for refused in refused {
@@ -662,7 +662,7 @@ fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal)
     let side = tools.side();
     let remedy = match refusal.code {
         code if is_retriable_admin_error(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
-            debug!(%side, topic, operation, %refusal, "topic configs wait for the next round");
+            debug!(%side, topic, operation, %refusal, "topic config sync postponed");
             return None;
         }
         ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
@@ -686,7 +686,7 @@ fn shortened(refused: &[String]) -> String {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    format!("not copied: {}{more}; {REMEDY}", named.join(", "))
+    format!("not synced: {}{more}; {REMEDY}", named.join(", "))
 }
 
 /// The configs that are set for the topic itself.
@@ -707,7 +707,7 @@ mod tests {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
         let short = shortened(&all[..2]);
         assert!(
-            short.starts_with("not copied: key0, key1; add the config to"),
+            short.starts_with("not synced: key0, key1; add the config to"),
             "{short}"
         );
         let long = shortened(&all);

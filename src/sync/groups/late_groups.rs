@@ -387,7 +387,8 @@ impl LateGroups<'_> {
             return Err(retriable(reason));
         }
 
-        info!(mirror = %context.mirror, groups, "consumer offsets copied for topics that moved earlier");
+        info!(mirror = %context.mirror, groups, "consumer offsets synced for topics that moved \
+                                                 earlier");
         Ok(())
     }
 

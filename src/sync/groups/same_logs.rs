@@ -124,7 +124,7 @@ async fn compare(comparison: &Comparison, deadline: Instant) -> Option<Mismatch>
         Ok(Err(error)) => {
             debug!(
                 partition = %copy.partition, error = %chain(&error),
-                "last record of the copy not compared"
+                "cannot compare the last record on the destination"
             );
             Some(Mismatch::Unknown)
         }

@@ -128,7 +128,7 @@ impl RoundStats {
             self.deferred = Some(format!(
                 "group {} has active members on {destination}, so offset {} of {name} cannot be \
                  committed; stop its consumers there and wait for their session timeout, or add \
-                 the group to exclude in [mirror.groups]",
+                 the group to mirror.groups.exclude",
                 in_prose(group),
                 commit.offset
             ));
@@ -212,7 +212,7 @@ impl RoundStats {
     pub(super) fn note_unreached(&mut self, what: &str) {
         self.failed += 1;
         self.unreached.get_or_insert_with(|| what.to_owned());
-        debug!(what, "group offsets wait for the next round");
+        debug!(what, "consumer offset sync postponed");
     }
 
     /// The outcome of the round.

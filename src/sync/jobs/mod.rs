@@ -163,7 +163,7 @@ impl Jobs {
         let since = *state.failing_since.get_or_insert_with(Instant::now);
         let (error, is_worth_warning) = match error {
             RoundError::Unreached(error) => {
-                debug!(mirror, error, "a round for {what} waits for a cluster");
+                debug!(mirror, error, "sync of {what} is waiting for a cluster");
                 return;
             }
             RoundError::Said(error) => {
@@ -176,10 +176,10 @@ impl Jobs {
 
         state.status.last_error = Some(error.clone());
         if is_worth_warning && state.logged.as_ref() != Some(&error) {
-            warn!(mirror, error, "{what} are not {done}: truemirror retries");
+            warn!(mirror, error, "{what} are not {done}, retrying");
             state.logged = Some(error);
         } else {
-            debug!(mirror, error, "{what} are not {done}: truemirror retries");
+            debug!(mirror, error, "{what} are not {done}, retrying");
         }
     }
 

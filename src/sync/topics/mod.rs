@@ -377,7 +377,7 @@ impl TopicReconciler {
             None => {
                 debug!(
                     mirror = %self.context.mirror, topic = %name,
-                    "hold of a topic that is not mirrored"
+                    "config overrides of a topic that is not mirrored"
                 );
             }
         }

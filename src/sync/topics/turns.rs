@@ -138,10 +138,9 @@ impl Turns {
                 return true;
             }
             Err(error @ TurnError::Unread) if !had_failed => {
-                warn!(%mirror, %error, "cannot start mirroring in this direction: truemirror \
-                                        retries");
+                warn!(%mirror, %error, "cannot start mirroring in this direction, retrying");
             }
-            Err(error) => debug!(%mirror, %error, "the mirror cannot take its turn yet"),
+            Err(error) => debug!(%mirror, %error, "cannot reverse the direction of mirroring yet"),
         }
         false
     }

@@ -12,7 +12,7 @@ const NUL: char = '\0';
 #[non_exhaustive]
 pub enum PlainError {
     /// More bytes than a SASL message may have.
-    #[error("a PLAIN message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are taken")]
+    #[error("a PLAIN message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are accepted")]
     TooLong {
         /// Its length.
         bytes: usize,

@@ -61,7 +61,7 @@ security = {{ {login}, password_file = {password:?} }}
     configure(&eu, &right);
     let (code, printed) = offline("check", file.path(), &[]).await;
     let run = format!("truemirror run --config {}", file.path().display());
-    let end = format!("  beside us: {run} --site us\n  beside eu: {run} --site eu\n");
+    let end = format!("  at us: {run} --site us\n  at eu: {run} --site eu\n");
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.ends_with(&end), "{printed}");
     assert!(!printed.contains("WARN  pair"), "{printed}");

@@ -63,7 +63,7 @@ mod long {
                 "",
                 &[
                     "ap-to-us and eu-to-us both select orders",
-                    "FAIL  topics (eu-to-us): orders: mirror ap-to-us",
+                    "FAIL  topics (eu-to-us): orders: ap-to-us already mirrors this topic",
                 ],
             ),
             ("two-sources.properties", "--keep-prefix", &[" 0 FAIL"]),

@@ -51,8 +51,8 @@ async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
         2
     );
     for decision in [
-        "records exist only on the standby eu",
-        "records exist only on the standby us",
+        "eu diverges while it is the standby",
+        "us diverges while it is the standby",
         "DELETES the topic",
         "There is no write fence",
         "ACLs are not synced",
@@ -73,8 +73,8 @@ async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
         &format!("truemirror run --config '{file}' --site us\n"),
         &format!("truemirror run --config '{file}' --site eu\n"),
         &format!("truemirror status --config '{file}'\n"),
-        "at us, reachable from its own host: http://127.0.0.1:9495/\n",
-        "at eu, reachable from its own host: http://127.0.0.1:9497/\n",
+        "at us, accessible from localhost only: http://127.0.0.1:9495/\n",
+        "at eu, accessible from localhost only: http://127.0.0.1:9497/\n",
     ] {
         rest = rest.split_once(line).expect(&run.printed).1;
     }

@@ -86,7 +86,7 @@ async fn group_names(cluster: &KafkaCluster) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
-    let _lent = TURN.lock().await;
+    let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let prefix = unique("plan");
     let new = format!("{prefix}-new");
@@ -265,7 +265,7 @@ async fn what_run_has_done_is_not_planned_again() {
     );
     assert_eq!(
         more.of(&group),
-        [format!("commit group offsets {group}:  -> 1 offsets")]
+        [format!("commit group offsets {group}:  -> 1 offset")]
     );
     assert_eq!(more.json["changes"], 2, "{}", more.table);
     daemon.start_again();

@@ -90,7 +90,7 @@ pub(crate) async fn wait_quotas(cluster: &KafkaCluster, of: (&str, &str), wanted
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
-    let _lent = TURN.lock().await;
+    let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let topic = unique("quotas");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -143,7 +143,7 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_stop() {
-    let _lent = TURN.lock().await;
+    let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let topic = unique("no-quotas");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -198,7 +198,7 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
 async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
     const TOPICS: usize = 8;
     const PARTITIONS: i32 = 5;
-    let _lent = TURN.lock().await;
+    let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
     let client = unique("topic-client");

@@ -62,7 +62,7 @@ async fn set_in_vain(
     entries: &[(&str, Option<&str>)],
 ) {
     let put_right = || {
-        let lines = daemon.log_lines_with(&["topic configs copied from the source", topic, key]);
+        let lines = daemon.log_lines_with(&["topic configs synced from the source", topic, key]);
         lines.len()
     };
     let before = put_right();
@@ -244,7 +244,7 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
         .add(Rule::on(INCREMENTAL_ALTER_CONFIGS, refused));
     operator(&mut daemon, "stop", &topic).await;
     daemon
-        .wait_logged(&["WARN", "refuses retention.ms=98765432", &topic])
+        .wait_logged(&["WARN", "rejects retention.ms=98765432", &topic])
         .await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &[("compression.type", "gzip")]).await;

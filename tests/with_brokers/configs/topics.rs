@@ -636,7 +636,7 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
         assert!(text.contains(part), "{part} in\n{text}");
     }
     assert!(
-        !text.contains("have to be filled"),
+        !text.contains("truemirror fills"),
         "all logs begin at 0: {text}"
     );
     assert!(destination.partitions(&missing).await.is_err());
@@ -697,7 +697,7 @@ async fn check_says_which_addresses_were_tried_and_what_came() {
     for part in [
         &format!("cannot reach the destination: cannot connect to 127.0.0.1 ({closed})"),
         "Connection refused",
-        &format!("{} accepts connections, but", silent.0),
+        &format!("{} accepts connections but", silent.0),
         "does not respond to Kafka requests",
         "cannot resolve no-such-host.invalid",
         "3 FAIL",

@@ -109,7 +109,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
     .await;
     let repeated = done(&mut forth, &fail_over("test")).await;
     assert!(
-        repeated.contains("Left behind on the source: at least 3 records"),
+        repeated.contains("The failover left behind at least 3 records"),
         "{repeated}"
     );
     wait_status(&mut back, "[conflict]").await;

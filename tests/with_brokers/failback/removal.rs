@@ -105,7 +105,7 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     assert_eq!(code, Some(1), "{printed}");
     for words in [
         "could not recreate",
-        "none of its 3 records will be removed",
+        "none of the topic's 3 records will be removed",
         &grants_create,
         &prefix,
     ] {
@@ -173,7 +173,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
     let shown = done(&mut daemon, &command("start", &["--dry-run"])).await;
     for words in [
         "would DELETE the topic on the destination (27 records)",
-        "only on the destination: 7 records, saved",
+        "only on the destination: 7 records, which will be saved",
     ] {
         assert!(shown.contains(words), "{words} in {shown}");
     }

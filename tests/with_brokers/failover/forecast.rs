@@ -103,7 +103,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     .await;
     eprintln!("{printed}");
     assert!(
-        printed.contains("3 topics would be stopped (dry run, nothing was changed)"),
+        printed.contains("3 topics would stop mirroring (dry run, nothing was changed)"),
         "{printed}"
     );
     let counted: Vec<usize> = names
@@ -116,7 +116,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
         "{printed}"
     );
     assert!(
-        printed.contains(&format!("group {group} reads 25 records again")),
+        printed.contains(&format!("group {group} would reprocess 25 records")),
         "{printed}"
     );
     for (limits, code) in [

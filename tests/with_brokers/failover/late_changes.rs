@@ -135,13 +135,13 @@ async fn the_forecast_counts_records_that_differ_below_equal_ends() {
     produce(source, &topic, 0, &records(2, 3)).await;
     produce(destination, &topic, 0, &records(3, 3)).await;
     let printed = forecast_of(&mut daemon, 3).await;
-    let line = "is PAUSED: a failover loses the unmirrored records (3)";
+    let line = "is PAUSED: a failover would lose any unmirrored records (currently 3)";
     assert!(printed.contains(line), "{printed}");
 
     done(&mut daemon, &["resume", "--mirror", "test", "--all"]).await;
     wait_in(&mut daemon, &topic, 0, "FAILED").await;
     let printed = forecast_of(&mut daemon, 3).await;
-    let line = "-0 is FAILED: a failover loses the unmirrored records (3)";
+    let line = "-0 is FAILED: a failover would lose any unmirrored records (currently 3)";
     assert!(printed.contains(line), "{printed}");
 }
 

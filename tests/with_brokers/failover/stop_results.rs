@@ -110,7 +110,7 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
     poll_until("status has the shortfall", async || {
         let shown = status(&mut daemon).await;
         shown
-            .contains("has left 40 to 80 records")
+            .contains("left behind 40 to 80 records")
             .then_some(())
             .ok_or(shown)
     })

@@ -34,7 +34,7 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
     .await;
     let said = text(&stopped.stderr);
     assert!(
-        stopped.status.success() && said.contains("WARNING: do not wipe the disks of the source"),
+        stopped.status.success() && said.contains("WARNING: do not wipe the disks on the source"),
         "{said}"
     );
     daemon.kill();

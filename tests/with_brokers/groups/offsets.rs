@@ -492,7 +492,7 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(40));
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
     let words =
-        format!("mirror test, groups: group {group} at the source: COORDINATOR_NOT_AVAILABLE");
+        format!("mirror test, groups: group {group} on the source: COORDINATOR_NOT_AVAILABLE");
     assert!(shown.contains(&words), "{words} in\n{shown}");
     source.proxy().clear();
     wait_offset(destination, &group, &topic, 50).await;
@@ -569,7 +569,7 @@ mod long {
         wait_configs(destination, &group, &[EARLIEST, OWN]).await;
         wait_configs(destination, &left_out, &[]).await;
         let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
-        assert!(printed.contains("AlterConfigs for 1 groups"), "{printed}");
+        assert!(printed.contains("AlterConfigs for 1 group"), "{printed}");
         assert_eq!(daemon.warnings(), Vec::<String>::new());
 
         daemon.kill();

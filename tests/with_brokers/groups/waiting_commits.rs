@@ -149,7 +149,7 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
     restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
     assert!(
-        said.contains("do not wipe the disks of the source"),
+        said.contains("do not wipe the disks on the source"),
         "{said}"
     );
     assert!(!said.contains("may skip work"), "{said}");

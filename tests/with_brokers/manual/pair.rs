@@ -105,7 +105,7 @@ async fn fail_over(
 
     let status = page.step("status");
     terminal
-        .repeat(&status, NOT_READY, "east does not answer")
+        .repeat(&status, NOT_READY, "east is unreachable")
         .await;
     east.write_orders(20).await;
     terminal.confirm(&page.step("failover")).await;

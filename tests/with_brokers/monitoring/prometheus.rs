@@ -16,7 +16,7 @@ const BOARD: &str = include_str!("../../../deploy/grafana/truemirror.json");
 /// Panels that are empty while nothing is wrong, by title.
 const EMPTY_WHILE_WELL: [&str; 5] = [
     "Certificates expire in",
-    "Failed rounds",
+    "Failed syncs",
     "Failures",
     "Fetch errors and append errors",
     "Open transactions",

@@ -29,7 +29,7 @@ use crate::support::{HANG, client, poll_until, started_once};
 struct Shared {
     kafka: KafkaCluster,
     /// A test that stops brokers holds this lock exclusively.
-    lent: RwLock<()>,
+    turn: RwLock<()>,
 }
 
 async fn shared() -> &'static Shared {
@@ -38,7 +38,7 @@ async fn shared() -> &'static Shared {
         let options = KafkaOptions::three_brokers("group");
         Shared {
             kafka: KafkaCluster::start(options).await,
-            lent: RwLock::new(()),
+            turn: RwLock::new(()),
         }
     })
     .await
@@ -515,7 +515,7 @@ mod long {
         let per_topic = scaled(20, 100);
         let all: usize = 500 * usize::try_from(per_topic).unwrap();
         let shared = shared().await;
-        let _lent = shared.lent.read().await;
+        let _turn = shared.turn.read().await;
         let mut fleet = Fleet::new(&shared.kafka, "large", Duration::from_secs(15));
         let topics = (0..500).map(|n| format!("a-topic-with-a-name-of-usual-length-{n}"));
         let piece = |topic: &str, number| Work {
@@ -574,7 +574,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn those_beside_brokers_get_what_these_lead_follow_a_move_and_kafkas_tool_shows_it() {
         let shared = shared().await;
-        let _lent = shared.lent.read().await;
+        let _turn = shared.turn.read().await;
         let kafka = &shared.kafka;
         let topic = unique("led");
         kafka.create_topic(&topic, 9, 2, &[]).await;
@@ -679,7 +679,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_dead_one_is_replaced_after_its_session_and_a_restarted_one_never_misses_its_work() {
         let shared = shared().await;
-        let _lent = shared.lent.read().await;
+        let _turn = shared.turn.read().await;
         let mut fleet = Fleet::new(&shared.kafka, "restart", Duration::from_secs(15));
         fleet.want(pieces(12, 6));
         let mut sidecars: BTreeMap<&str, Sidecar> = BTreeMap::new();
@@ -822,7 +822,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_group_outlives_its_coordinator() {
         let shared = shared().await;
-        let _lent = shared.lent.write().await;
+        let _turn = shared.turn.write().await;
         let kafka = &shared.kafka;
         let mut fleet = Fleet::new(kafka, "orphans", Duration::from_secs(10));
         fleet.want(pieces(8, 4));
@@ -878,7 +878,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn nobody_ever_has_what_another_has_whoever_comes_goes_dies_and_comes_back() {
         let shared = shared().await;
-        let _lent = shared.lent.read().await;
+        let _turn = shared.turn.read().await;
         let seed: u64 = std::env::var("TRUEMIRROR_TEST_SEED")
             .ok()
             .and_then(|seed| seed.parse().ok())

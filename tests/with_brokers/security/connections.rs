@@ -518,7 +518,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             source: sasl.bootstrap(),
             keys: login("PLAIN", PASSWORD),
             said: &[
-                "does not offer PLAIN, but SCRAM-SHA-512",
+                "does not offer PLAIN, only SCRAM-SHA-512",
                 "set sasl_mechanism",
             ],
         },
@@ -526,7 +526,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             what: "a login that nobody asks for",
             source: plain.bootstrap(),
             keys: login("SCRAM-SHA-512", PASSWORD),
-            said: &["does not use SASL", "SASL_"],
+            said: &["does not use SASL", "set protocol to PLAINTEXT or SSL"],
         },
         Wrong {
             what: "no login where one is asked for",
@@ -707,7 +707,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     let (code, words) = command(&mut one, &["list"], &wrong).await;
     assert_eq!(code, Some(1), "{words}");
     assert!(
-        words.contains("SCRAM-SHA-512 login as \"alice\" was refused"),
+        words.contains("SCRAM-SHA-512 authentication as \"alice\" was rejected"),
         "{words}"
     );
 

@@ -433,7 +433,7 @@ mod long {
         poll_until("three tickets have ended", async || {
             produce(&source, "orders", 0, &records(1, 5)).await;
             arrives(&source, &destination, &["orders"]).await;
-            let count = daemon.log_lines_with(&["got a Kerberos ticket"]).len();
+            let count = daemon.log_lines_with(&["obtained a Kerberos ticket"]).len();
             (count >= 16).then_some(()).ok_or_else(|| count.to_string())
         })
         .await;

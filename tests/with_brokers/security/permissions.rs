@@ -212,7 +212,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn every_job_has_the_rights_that_check_asks_for_and_is_right_whatever_is_killed_or_frozen()
      {
-        let _lent = quotas::TURN.lock().await;
+        let _turn = quotas::TURN.lock().await;
         let authority = Authority::new("jobs");
         let side = async |name: &str| {
             let cluster = connections::cluster(name, "SASL_SSL", |options| {

@@ -82,7 +82,7 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     forth.wait_logged(&["WARN", "write fence", &command]).await;
     let shown = done(&mut forth, &["describe"]).await;
     assert!(shown.contains(&command), "{shown}");
-    for remedy in ["until a reverse mirror takes it over", command.as_str()] {
+    for remedy in ["a reverse mirror will manage it", command.as_str()] {
         refused(&mut forth, &["delete", "--mirror", "test"], remedy).await;
     }
 

@@ -167,7 +167,7 @@ async fn what_is_equal_is_called_equal_whatever_the_codec() {
     let (code, text, json) = verify_both_ways(pair, &prefix, &[]).await;
     assert_eq!(code, 0, "{text}");
     assert!(text.contains("5 partitions, "), "{text}");
-    assert!(text.trim_end().ends_with("all equal"), "{text}");
+    assert!(text.trim_end().ends_with("all records match"), "{text}");
     assert_eq!(json["records"], written);
     assert_eq!(json["lag_offsets"], 0);
     for partition in json["partitions"].as_array().unwrap() {
@@ -279,7 +279,7 @@ async fn the_first_difference_is_named_with_its_offset() {
     )));
     assert!(
         text.contains(
-            ": 1 topic missing, 6 partitions different; the destination is 1 offsets behind"
+            ": 1 topic missing, 6 partitions different; the destination is 1 offset behind"
         ),
         "{text}"
     );
@@ -670,5 +670,5 @@ async fn control_records_are_told_from_holes_and_from_records() {
     let (code, text, json) = verify_both_ways(pair, &equal, &[]).await;
     assert_eq!(code, 0, "{text}");
     assert_eq!(json["partitions"][0]["filled_offsets"], 1, "{json}");
-    assert!(text.contains("1 offsets are filled"), "{text}");
+    assert!(text.contains("fillers occupy 1 offset,"), "{text}");
 }

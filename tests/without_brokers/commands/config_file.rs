@@ -948,7 +948,7 @@ fn init_without_a_person_says_what_is_missing_and_writes_nothing() {
         (&file, &[][..], 2, "--source is missing"),
         (&file, &["--source", "host"], 2, "host:port"),
         (&file, &["--source-security", "username"], 2, "KEY=VALUE"),
-        (&absent, &[], 1, "choose another place with --config"),
+        (&absent, &[], 1, "choose another path with --config"),
         (
             &file,
             &["--source", "s:1", "--source-security", "user=x"],

@@ -67,7 +67,9 @@ async fn expect(files: &[&str], arguments: &[&str], part: Part, wanted: &str) {
     let output = child.wait_with_output().unwrap();
     let notes = String::from_utf8(output.stdout).unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
-    let (warnings, harmless) = notes.split_once("but harmless:").unwrap_or((&notes, ""));
+    let (warnings, harmless) = notes
+        .split_once("(no action needed):")
+        .unwrap_or((&notes, ""));
     let is_right = match part {
         Refusal => output.status.code() == Some(1) && errors.contains(wanted),
         Warning => warnings.starts_with("WARNING") && warnings.contains(wanted),
@@ -145,7 +147,11 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
             "switches nothing off",
         ),
         ("groups = a\ngroups = b", Warning, "groups in line 5"),
-        ("topics.exclude = a # b", Warning, "exclude: a comment"),
+        (
+            "topics.exclude = a # b",
+            Warning,
+            "exclude: a trailing comment",
+        ),
         ("eu.topics = a", Warning, "eu.topics: no equivalent"),
         ("eu->usa.enabled = true", Warning, "enabled: no equivalent"),
         (
@@ -394,7 +400,7 @@ async fn a_pair_names_what_it_does_not_take() {
     let pair = ["--pair", "eu,us"];
     let two_ways = format!("{DEDICATED}us->eu.enabled = true\nus->eu.topics = returns");
     expect(&[&two_ways], &pair, Nowhere, "run init again").await;
-    expect(&[&two_ways], &pair, Warning, "us->eu.topics: not taken").await;
+    expect(&[&two_ways], &pair, Warning, "us->eu.topics: ignored").await;
 
     let latest = format!("{DEDICATED}eu.consumer.auto.offset.reset = latest");
     expect(&[&latest], &pair, Warning, "a pair mirrors all records").await;

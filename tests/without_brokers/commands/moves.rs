@@ -55,7 +55,7 @@ async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_
             true,
         ),
         (json!({}), "truemirror cannot tell whether eu is up", true),
-        (json!({ "answers": false }), "eu does not answer", false),
+        (json!({ "answers": false }), "eu is unreachable", false),
     ] {
         let topics = many_topics("FAILED", Some("the logs differ"));
         let (server, service) = site(&mut listeners, eu, topics).await;
@@ -151,7 +151,7 @@ async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
         .stderr;
 
     assert!(facts.contains("With --abandon-source, you lose"), "{facts}");
-    assert!(!facts.contains("catches up first"), "{facts}");
+    assert!(!facts.contains("catches up before the failover"), "{facts}");
 }
 
 #[tokio::test]

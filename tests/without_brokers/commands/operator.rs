@@ -627,22 +627,22 @@ async fn a_dry_run_says_so_to_the_server_and_to_people() {
     for (arguments, first, last) in [
         (
             "start --mirror m --topics a --dry-run",
-            "a: would be started",
-            "mirror m: 1 topic would be started (dry run, nothing was changed)",
+            "a: would start mirroring",
+            "mirror m: 1 topic would start mirroring (dry run, nothing was changed)",
         ),
         (
             "pause --mirror m --topics a --dry-run",
-            "a: would be paused",
-            "mirror m: 1 topic would be paused (dry run, nothing was changed)",
+            "a: would pause mirroring",
+            "mirror m: 1 topic would pause mirroring (dry run, nothing was changed)",
         ),
         (
             "resume --mirror m --topics a --dry-run",
-            "a: would be resumed",
-            "mirror m: 1 topic would be resumed (dry run, nothing was changed)",
+            "a: would resume mirroring",
+            "mirror m: 1 topic would resume mirroring (dry run, nothing was changed)",
         ),
         (
             "stop --mirror m --topics a --dry-run",
-            "a: would be stopped",
+            "a: would stop mirroring",
             "To avoid data loss if the source is still up, run this instead: truemirror switch \
              --mirror m --topics a",
         ),
@@ -731,7 +731,7 @@ async fn patterns_and_all_mean_the_topics_with_something_to_do() {
         (outcome.code, outcome.stdout.as_str()),
         (
             0,
-            "mirror west: nothing to do: 1 topic found, none of them would be resumed\n"
+            "mirror west: nothing to do: 1 topic found, none of them would resume mirroring\n"
         )
     );
     let outcome = run(server, "pause --mirror west --topics x.*,y+").await;
@@ -807,7 +807,12 @@ async fn stop_without_a_terminal_needs_consent() {
     let (server, service) = listeners.start().await;
     let outcome = run(server, "stop --mirror east --topics orders").await;
     assert_eq!(outcome.code, 2, "{outcome:?}");
-    for part in ["cannot be undone", "--yes", "You may lose", "use pause"] {
+    for part in [
+        "cannot be undone",
+        "--yes",
+        "You may lose",
+        "run truemirror pause",
+    ] {
         assert!(outcome.stderr.contains(part), "{part} in {outcome:?}");
     }
     assert_eq!(service.asked(), Vec::<String>::new());
@@ -913,7 +918,10 @@ async fn a_report_that_cannot_be_read_refuses_a_switch() {
     let outcome = run(server, "switch --mirror east --all --yes").await;
 
     assert_eq!(outcome.code, 1, "{outcome:?}");
-    assert!(outcome.stderr.contains("cannot be read"), "{outcome:?}");
+    assert!(
+        outcome.stderr.contains("cannot parse the report"),
+        "{outcome:?}"
+    );
     assert_eq!(service.asked(), Vec::<String>::new());
 }
 

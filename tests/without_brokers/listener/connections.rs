@@ -345,7 +345,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
         (
             "long_software_name",
             "body",
-            "ApiVersions (18) version 3 does not read",
+            "cannot parse the body of ApiVersions (18) version 3",
         ),
     ];
     let fixtures = include_str!("../../data/frames.hex");
@@ -370,7 +370,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
             "a huge array in a mirror call",
             "00000013 0064 0000 00000002 000178 00 0278 ffffffff0f",
             "body",
-            "ReadMirrorStates (100) version 0 does not read",
+            "cannot parse the body of ReadMirrorStates (100) version 0",
         ),
         (
             "a client id of length -2",
@@ -382,7 +382,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
             "an over-long number of fields",
             "00000011 0012 0003 00000004 000178 ffffffffff01",
             "body",
-            "ApiVersions (18) version 3 does not read",
+            "cannot parse the body of ApiVersions (18) version 3",
         ),
         (
             "a mirror's name that is not UTF-8",

@@ -446,7 +446,7 @@ async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
         .await
         .unwrap_err();
     assert!(
-        refused.contains("SCRAM-SHA-512 login as \"peter\" was refused"),
+        refused.contains("SCRAM-SHA-512 authentication as \"peter\" was rejected"),
         "{refused}"
     );
 }

@@ -38,6 +38,7 @@ impl Site {
         };
         let mut copying = verdict("eu", "us");
         copying["lag"] = json!(78);
+        copying["loss"] = json!({ "text": "at most 78 records" });
         copying["commit_age_seconds"] = json!(1.2);
         copying["partitions"] = json!({ "by_state": { "MIRRORING": 5 }, "under_repair": 0 });
 
@@ -108,7 +109,7 @@ async fn both_sites_show_the_direction_that_copies_and_not_the_idle_mirror() {
             &[
                 r#"<body data-health="good""#,
                 r#"<div class="flow good"><b>mirroring</b>"#,
-                "lag 78 records",
+                "If eu went down now, at most 78 records would be lost.",
                 "Consumer offsets on us are up to 1.2 s behind.",
             ],
         );

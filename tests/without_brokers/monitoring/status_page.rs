@@ -235,7 +235,7 @@ async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
         let (state, reason) = match &*one.topic {
             "orders-0" => (
                 PartitionState::LogTruncation,
-                "waits for the cleaner of broker 2, which is stuck: it has removed no filler",
+                "waiting for the log cleaner on broker 2, which is stuck: it has removed no filler",
             ),
             "orders-1" => (
                 PartitionState::Mirroring,
@@ -252,7 +252,10 @@ async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
     }
     let shown = shown(&opened(status, Access::default(), "#topic=orders-2").await);
     for (words, times) in [
-        ("orders-0-0 and 9 more like it: waits for the cleaner", 1),
+        (
+            "orders-0-0 and 9 more like it: waiting for the log cleaner",
+            1,
+        ),
         ("repair the cleaner of that broker", 1),
         ("because group g reads the topic", 1),
         ("stop the consumers of the topic", 1),

@@ -519,7 +519,7 @@ async fn renew(
         let deferral = connection.defer_requests();
         match login.log_in(&connection, secret, timeout).await {
             Ok(Some(next)) => {
-                debug!(peer = connection.peer(), lifetime = ?next, "login renewed");
+                debug!(peer = connection.peer(), lifetime = ?next, "reauthenticated");
                 lifetime = next;
             }
             Ok(None) => return,
@@ -566,7 +566,7 @@ async fn next_secret(
         }
 
         let error = chain(&error);
-        debug!(peer = connection.peer(), %error, "login not renewed yet, trying again");
+        debug!(peer = connection.peer(), %error, "reauthentication failed, retrying");
     }
 }
 

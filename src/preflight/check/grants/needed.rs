@@ -297,7 +297,7 @@ mod tests {
             "Read Describe DescribeConfigs --topic '*'",
             "Describe DescribeConfigs --group '*'",
             "Read --group truemirror-drill- prefixed",
-            "Describe --cluster",
+            "Describe DescribeConfigs --cluster",
         ];
         let destination = vec![
             "COPY --topic '*'",
@@ -339,7 +339,7 @@ mod tests {
             "Read Describe DescribeConfigs --topic t",
             "Read Describe --topic __mirror_state",
             "Describe --transactional-id '*'",
-            "Describe Alter --cluster",
+            "Describe Alter DescribeConfigs --cluster",
         ];
         let destination = vec![
             "COPY --topic t",
@@ -400,10 +400,7 @@ mod tests {
             (
                 with("[mirror.quotas]\nsync = true\n"),
                 Current,
-                vec![
-                    "Describe DescribeConfigs --cluster",
-                    "Alter AlterConfigs DescribeConfigs --cluster",
-                ],
+                vec!["Alter AlterConfigs DescribeConfigs --cluster"],
             ),
             (
                 with("[mirror.policy]\non_divergence = \"recreate\"\nrescue = false\n"),

@@ -89,7 +89,7 @@ impl Rights {
         all.filter(|((kind, scope), bits)| **bits & !self.inherited_bits(*kind, scope) != 0)
     }
 
-    /// A text for each resource, such as `Read+Write on topic payments-*`.
+    /// A text for each resource, such as `Read/Write on topic payments-*`.
     pub(in crate::check) fn in_words(&self) -> Vec<String> {
         let mut texts = Vec::new();
         for ((kind, scope), bits) in self.essential() {
@@ -99,7 +99,7 @@ impl Rights {
                 (_, Scope::Prefix(prefix)) => format!("{} {}*", kind.name(), in_prose(prefix)),
                 (_, Scope::Name(name)) => format!("{} {}", kind.name(), in_prose(name)),
             };
-            texts.push(format!("{} on {resource}", names(*bits).join("+")));
+            texts.push(format!("{} on {resource}", names(*bits).join("/")));
         }
         texts
     }
@@ -107,7 +107,7 @@ impl Rights {
     /// The rights in a few words: each of them if they are few, else the kinds of their resources.
     pub(in crate::check) fn summary(&self) -> String {
         const LONGEST_LIST: usize = 80;
-        let list = self.in_words().join(", ");
+        let list = self.in_words().join(" and ");
         if list.len() <= LONGEST_LIST {
             return list;
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_terminal::output::counted;
 
 use super::existing::Restarts;
 use super::moved_groups::MovedGroups;
@@ -34,8 +35,12 @@ pub(super) async fn rows(
 /// Says in the row of each group where it goes on after the repairs.
 fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &mut Vec<Row>) {
     let mut without_row = moved.places.clone();
-    let words =
-        |places: &[String]| format!("after the repair, it resumes at {}", places.join(", "));
+    let words = |places: &[String]| {
+        format!(
+            "after the repair, the group resumes at {}",
+            places.join(", ")
+        )
+    };
 
     for row in rows.iter_mut() {
         if let Some(places) = without_row.remove(row.name.as_str()) {
@@ -45,7 +50,7 @@ fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &m
     }
     for (group, places) in without_row {
         let row = clusters.row(offsets::WHAT, &*group, Action::Commit);
-        let offsets = format!("{} offsets", places.len());
+        let offsets = counted(places.len(), "offset");
         rows.push(row.to(offsets).remark(words(&places)));
     }
 

@@ -16,6 +16,7 @@ use truemirror_kafka::consumer_groups::listing::{
 };
 use truemirror_kafka::consumer_groups::offsets::{Committed, GroupOffsets, Logs, logs};
 use truemirror_kafka::consumer_groups::share_offsets::knows_share_groups;
+use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::plan::rows::{Action, Row};
@@ -359,7 +360,8 @@ fn group_row(
     }
     if ahead > 0 {
         remarks.push(format!(
-            "{ahead} offsets are kept because they are higher on {cluster}"
+            "{cluster} keeps its higher offsets in {}",
+            counted(ahead, "partition")
         ));
     }
 
@@ -368,12 +370,13 @@ fn group_row(
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),
         (committed, _) if is_active => Some(row(Action::Leave).remark(format!(
-            "{committed} offsets differ, but the group has active members on {cluster}, so they \
-             are not synced"
+            "the offsets differ in {}, but are not synced because the group has active members on \
+             {cluster}",
+            counted(committed, "partition")
         ))),
         (committed, _) => Some(
             row(Action::Commit)
-                .to(format!("{committed} offsets"))
+                .to(counted(committed, "offset"))
                 .remark(remarks.join("; ")),
         ),
     }
@@ -424,20 +427,20 @@ mod tests {
                 "somebody read on",
                 &[40, 50],
                 Some(("Empty", &[40, 60])),
-                "leave  1 offsets are kept because they are higher on the destination",
+                "leave  the destination keeps its higher offsets in 1 partition",
             ),
             (
                 "both",
                 &[40, 50],
                 Some(("", &[10, 60])),
-                "commit 1 offsets 1 offsets are kept because they are higher on the destination",
+                "commit 1 offset the destination keeps its higher offsets in 1 partition",
             ),
             (
                 "members",
                 &[40, 50],
                 Some(("Stable", &[10, 20])),
-                "leave  2 offsets differ, but the group has active members on the destination, so \
-                 they are not synced",
+                "leave  the offsets differ in 2 partitions, but are not synced because the group \
+                 has active members on the destination",
             ),
         ];
         for (what, source, here, wanted) in cases {

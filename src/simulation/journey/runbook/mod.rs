@@ -396,7 +396,9 @@ impl<'w> Operator<'w> {
         let outcome = self
             .repeat_command(mirror, "describe", Outcome::is_done)
             .await;
-        outcome.output.contains("neither has been made active")
+        outcome
+            .output
+            .contains("neither cluster has been made active")
     }
 
     /// The time between two failovers.

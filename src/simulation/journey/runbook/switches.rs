@@ -36,7 +36,7 @@ enum Victim {
 fn has_given_up(outcome: &Outcome) -> bool {
     outcome
         .errors
-        .contains("the clients of mirrored topics stay on the source")
+        .contains("the source is still active for the mirrored topics")
 }
 
 fn switch_words(fences: bool) -> String {

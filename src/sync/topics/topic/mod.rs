@@ -269,7 +269,7 @@ impl Topic {
         } else {
             warn!(
                 %mirror, %topic, code, %reason,
-                "topic cannot be mirrored now: truemirror retries"
+                "topic cannot be mirrored now, retrying"
             );
         }
     }

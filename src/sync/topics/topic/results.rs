@@ -148,8 +148,7 @@ impl Topic {
         if self.is_new_text(&reason) {
             warn!(
                 mirror = %context.mirror, topic = %self.name, %reason,
-                "cannot restore the configs or the write access of a stopped topic: truemirror \
-                 retries"
+                "cannot restore the configs or the write access of a stopped topic, retrying"
             );
         }
     }

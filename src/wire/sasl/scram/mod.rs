@@ -133,7 +133,7 @@ impl Iterations {
 /// An iteration count that is too small to protect a password, or that takes too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{count} SCRAM iterations, only {} to {} are taken",
+    "{count} SCRAM iterations, only {} to {} are accepted",
     Iterations::MIN,
     Iterations::MAX
 )]
@@ -147,7 +147,7 @@ pub struct IterationsError {
 #[non_exhaustive]
 pub enum ScramError {
     /// More bytes than a SASL message may have.
-    #[error("a {message} message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are taken")]
+    #[error("a {message} message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are accepted")]
     TooLong {
         /// Which message.
         message: &'static str,
@@ -169,7 +169,7 @@ pub enum ScramError {
         field: &'static str,
     },
     /// An extension that must be understood (RFC 5802, section 5.1: `m=`); none is.
-    #[error("the {message} message requires an extension that is not spoken")]
+    #[error("the {message} message requires an extension that is not supported")]
     Mandatory {
         /// Which message.
         message: &'static str,
@@ -198,7 +198,7 @@ pub enum ScramError {
         exchange: Mechanism,
     },
     /// The server says that the login failed.
-    #[error("the server refuses the login: {reason}")]
+    #[error("the server rejected the credentials: {reason}")]
     Refused {
         /// The start of the server's error text, in printable characters.
         reason: String,

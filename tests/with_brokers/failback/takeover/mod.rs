@@ -221,7 +221,7 @@ async fn a_pause_before_the_cut_keeps_the_records() {
     let resume = ["resume", "--mirror", "test", "--all", "--dry-run"];
     let shown = done(&mut daemon, &resume).await;
     for words in [
-        "would REMOVE 5 records",
+        "would TRUNCATE the topic on the destination, removing 5 records",
         "partition 0: 5 records from offset 0 to 4",
         "5 records, LOST",
     ] {

@@ -148,7 +148,7 @@ impl Site {
 }
 
 /// Words of a dry run.
-const CUTS: &str = "would REMOVE";
+const CUTS: &str = "would TRUNCATE";
 const DELETES: &str = "would DELETE";
 
 const DESCRIBE: &str = "truemirror describe --mirror east-to-west";

@@ -189,7 +189,7 @@ async fn live() {
             }
             let printed = try_line(directory, "truemirror status").await.unwrap_err();
             assert!(
-                printed.contains(&format!("{from} does not answer"))
+                printed.contains(&format!("{from} is unreachable"))
                     && printed.contains(&format!("failover --to {to}")),
                 "{printed}"
             );

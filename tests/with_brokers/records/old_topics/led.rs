@@ -34,7 +34,7 @@ async fn a_log_jumps_over_a_gap() {
     daemon.start_again();
     assert_copied(&lent, &topic, log).await;
     assert_holes_cost_nothing(&lent, &topic, 1);
-    let warning = "the source removed these offsets before they were copied";
+    let warning = "the source removed these offsets before they were mirrored";
     daemon.wait_logged(&["WARN", warning]).await;
     assert_goes_on(&lent, &mut daemon, &[&topic]).await;
 }

@@ -87,7 +87,7 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>
     let now = Instant::now();
     let mut kept = lock(kept);
     match &outcome {
-        Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket"),
+        Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "obtained a Kerberos ticket"),
         // No login fails yet, so only this line tells the operator in time.
         Err(reason) if kept.is_valid_without_failure(now) => {
             warn!(service, %reason, "cannot renew a Kerberos ticket; authentication will fail when \

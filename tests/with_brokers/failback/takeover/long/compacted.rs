@@ -98,7 +98,7 @@ async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
         for words in [
             "partition 0: truemirror will remove 2 records from offset 6 to 7",
             "partition 1: truemirror will remove 7 records from offset 0 to 8, because compaction",
-            "partition 2: truemirror will remove 1 records from offset 6 to 6",
+            "partition 2: truemirror will remove 1 record from offset 6 to 6",
         ] {
             assert!(plan.contains(words), "{words} in {plan}");
         }
