@@ -242,7 +242,7 @@ mod long {
         let destination = &partition.cluster;
         let mut replication = Replication::of(&partition).await;
         let file = config(&source.bootstrap(), &destination.bootstrap(), &[TOPIC], "");
-        // New topics get no followers, because nothing would end their waits.
+        // The state topic and the rescue topic get no followers: nothing would end their waits.
         let file = file
             .set_lines("state", "replication_factor = 1")
             .set_lines("mirror.topics", "replication_factor = 1")
@@ -281,8 +281,12 @@ mod long {
             let reason = format!("the copy differs from the source at offsets {offset} to");
             assert!(status.to_string().contains(&reason), "{status}");
             done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
-            daemon.wait_logged(&["repair begins"]).await;
+            daemon.wait_logged(&["repair ends"]).await;
             wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
+
+            // The recreated topic keeps its three replicas, and gets a random leader. The large
+            // batches wake only the followers of the original leader.
+            destination.move_leader(TOPIC, 0, partition.leader).await;
         }
         replication
             .during(arrives(&source, destination, &[TOPIC]))
