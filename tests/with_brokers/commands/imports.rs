@@ -92,7 +92,11 @@ mod long {
                 "",
                 &["line 4 has eu->us.enabled", "\"eu and us\""],
             ),
-            ("stray-line.properties", "", &["line 5 has no key"]),
+            (
+                "stray-line.properties",
+                "",
+                &["line 5 is not a Kafka setting"],
+            ),
             ("three-replicas.properties", "", &[" 1 FAIL"]),
             ("client-jaas-file.properties", &login, &[" 0 FAIL"]),
             (
