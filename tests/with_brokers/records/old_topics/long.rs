@@ -247,7 +247,7 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
     destination.stop(2).await;
     destination.start_again(3);
     daemon
-        .wait_logged(&["WARN", &topic, "waiting for broker 2"])
+        .wait_logged(&["WARN", &topic, "waits for broker 2"])
         .await;
     destination.start_again(2);
     wait_given_back(destination, &topic).await;
