@@ -279,7 +279,7 @@ mod long {
             printed.contains("User:mirror is not allowed to describe"),
             "{printed}"
         );
-        let grant = "--grants --side eu --admin-config eu-admin.properties | sh -e\n";
+        let grant = "--grants --for switch --side eu --admin-config eu-admin.properties | sh -e\n";
         assert!(printed.contains(grant), "{printed}");
         let written = std::fs::read_to_string(&file).unwrap();
         assert!(
