@@ -2,7 +2,9 @@
 //! mirror's settings. Must not fail a topic.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::{error, warn};
 use truemirror_config::are_known_to_differ;
 use truemirror_coordinator::MirrorIdentity;
@@ -15,6 +17,10 @@ use truemirror_wire::reason_text;
 use super::context::Context;
 use super::events::{Effect, Event};
 
+/// How long the recorded settings may differ from those of this process without a warning. They
+/// differ after every ordinary change, until the coordinator has started or reloaded.
+const SETTINGS_GRACE: Duration = Duration::from_secs(60);
+
 /// The expected source of a mirror.
 #[derive(Debug)]
 pub(super) struct SourceId {
@@ -24,8 +30,7 @@ pub(super) struct SourceId {
     /// Why the mirror is halted: the source is another cluster than before, or the prefix has
     /// changed.
     halted: Option<Reason>,
-    /// The log says already that the mirror's coordinator has other settings.
-    logged_settings: bool,
+    coordinator_settings: CoordinatorSettings,
 }
 
 impl SourceId {
@@ -34,7 +39,7 @@ impl SourceId {
             configured,
             fingerprint,
             halted: None,
-            logged_settings: false,
+            coordinator_settings: CoordinatorSettings::Same,
         }
     }
 
@@ -86,7 +91,7 @@ impl SourceId {
                 record.fingerprint.cast_unsigned(),
                 self.fingerprint.cast_unsigned(),
             );
-        if differs && !self.logged_settings {
+        if self.coordinator_settings.observe(differs, Instant::now()) {
             warn!(
                 mirror = %context.mirror,
                 "the process that coordinates the mirror has different settings for it. Its \
@@ -94,7 +99,6 @@ impl SourceId {
                  same [[mirror]] sections"
             );
         }
-        self.logged_settings = differs;
 
         let pair = context.pair().cloned();
         let is_recorded = pinned == Some(&**cluster_id) && !other_settings && record.pair == pair;
@@ -116,5 +120,50 @@ impl SourceId {
                 succeeded: written.await.is_ok(),
             }
         })))
+    }
+}
+
+/// How the settings that the mirror's coordinator recorded compare with those of this process.
+#[derive(Clone, Copy, Debug)]
+enum CoordinatorSettings {
+    Same,
+    Different { since: Instant },
+    Reported,
+}
+
+impl CoordinatorSettings {
+    /// Returns true when it is time to warn, which is once for each lasting difference.
+    fn observe(&mut self, differs: bool, now: Instant) -> bool {
+        match *self {
+            _ if !differs => *self = Self::Same,
+            Self::Same => *self = Self::Different { since: now },
+            Self::Different { since } if now >= since + SETTINGS_GRACE => {
+                *self = Self::Reported;
+                return true;
+            }
+            Self::Different { .. } | Self::Reported => {}
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_difference_in_settings_is_reported() {
+        let start = Instant::now();
+        let mut settings = CoordinatorSettings::Same;
+        let differences = [0..5, 100..300, 400..500];
+
+        let warned_at: Vec<u64> = (0..600)
+            .filter(|second| {
+                let differs = differences.iter().any(|period| period.contains(second));
+                settings.observe(differs, start + Duration::from_secs(*second))
+            })
+            .collect();
+
+        assert_eq!(warned_at, [160, 460]);
     }
 }

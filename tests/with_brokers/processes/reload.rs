@@ -255,13 +255,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
     assert_eq!(end_of(destination, &left).await, ends);
     for daemon in [one, other] {
         let warned = daemon.warnings();
-        // The files of the two differed for a moment.
-        assert!(
-            warned
-                .iter()
-                .all(|line| line.contains("different settings") || said.contains(line)),
-            "{warned:#?}"
-        );
+        assert!(warned.iter().all(|line| said.contains(line)), "{warned:#?}");
         end(daemon).await;
     }
 }
@@ -293,6 +287,7 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
     done(&mut daemon, &stop).await;
     wait_all(&mut daemon, &left, 1, "STOPPED").await;
     wait_retention(destination, &left, "123456789").await;
+    assert_eq!(daemon.log_lines_with(&["different settings"]), [""; 0]);
     end(&mut daemon).await;
 }
 
