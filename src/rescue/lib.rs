@@ -233,6 +233,16 @@ impl Rescue {
         self.save(&partition, &bounds, from).await
     }
 
+    /// Like [`Rescue::save_partition`], for each pair of a partition and its first offset. Saves
+    /// several partitions at a time, because the writer of each one first waits half a second for
+    /// late requests of an earlier process.
+    #[doc(hidden)]
+    pub async fn save_partitions(&self, starts: Vec<(i32, i64)>) -> Result<u64, RescueError> {
+        let saves = stream::iter(starts).map(|(index, from)| self.save_partition(index, from));
+        let counts: Vec<u64> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await?;
+        Ok(counts.into_iter().fold(0, u64::saturating_add))
+    }
+
     async fn save(
         &self,
         partition: &TopicPartition,

@@ -133,13 +133,7 @@ async fn choose_rescue_topic(
 async fn save(rescue: &Rescue, scope: RescueScope<'_>) -> Result<u64, RescueError> {
     match scope {
         RescueScope::Topic(offsets) => rescue.save_topic(&offsets.iter().copied().collect()).await,
-        RescueScope::From(offsets) => {
-            let mut records = 0_u64;
-            for (index, from) in offsets {
-                records = records.saturating_add(rescue.save_partition(*index, *from).await?);
-            }
-            Ok(records)
-        }
+        RescueScope::From(offsets) => rescue.save_partitions(offsets.to_vec()).await,
     }
 }
 
