@@ -91,11 +91,7 @@ impl World {
             state.clock_behind_ms = clock_behind_ms;
             state.faults.lost_requests = loss_percent;
             state.faults.lost_responses = loss_percent;
-            if chance(20) {
-                state
-                    .defaults
-                    .insert("retention.ms".into(), "86400000".into());
-            }
+            state.choose_random_defaults();
         }
 
         let mut settings = Settings {
@@ -178,6 +174,7 @@ impl World {
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
             state.add_cleaner(cleaner);
+            state.choose_random_defaults();
             state.faults.lost_requests = loss_percent;
             state.faults.lost_responses = loss_percent;
         }

@@ -5,6 +5,7 @@ mod acls;
 mod brokers;
 mod cleaner;
 mod controller;
+pub(crate) mod defaults;
 mod follower;
 mod groups;
 pub(crate) mod log;
@@ -76,6 +77,12 @@ pub(crate) struct State {
     port: u16,
     /// The broker's defaults of topic configs.
     pub(crate) defaults: Configs,
+    /// The default retention is set in milliseconds, rather than in hours or minutes.
+    has_log_retention_ms: bool,
+    /// `num.partitions`, if `auto.create.topics.enable` is on.
+    auto_created_partitions: Option<usize>,
+    /// A policy rejects any change to these configs of an existing topic.
+    pub(crate) fixed_configs: BTreeSet<&'static str>,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     guest: Option<Guest>,
@@ -138,7 +145,7 @@ impl Kafka {
         *kafka.state() = State {
             name,
             port,
-            defaults: topics::defaults(),
+            defaults: defaults::of_kafka(),
             cluster_id: name.to_owned(),
             coordinator: 1,
             brokers: (1..=brokers)

@@ -10,7 +10,7 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::metadata_response::{
@@ -28,6 +28,7 @@ use truemirror_wire::api::log_dirs::{
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
+use super::defaults::{DEFAULT, OWN};
 use super::partition::{NO_LEADER, Partition};
 use super::{Destruction, State, TRUEMIRROR};
 
@@ -36,10 +37,6 @@ pub(crate) type Configs = BTreeMap<String, String>;
 /// `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
-
-/// `ConfigSource`.
-const OWN: i8 = 1;
-const DEFAULT: i8 = 5;
 
 /// A bit for each `AclOperation`, and the bits of Write and Create.
 pub(super) const ALL_RIGHTS: i32 = 0x1ff8;
@@ -59,23 +56,6 @@ pub(crate) struct Topic {
 
 pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
     pairs.map(|(key, value)| (key.into(), value.into())).into()
-}
-
-pub(super) fn defaults() -> Configs {
-    configs([
-        ("cleanup.policy", "delete"),
-        ("compression.type", "producer"),
-        ("delete.retention.ms", "86400000"),
-        ("max.message.bytes", "1048588"),
-        ("message.timestamp.after.max.ms", "3600000"),
-        ("message.timestamp.before.max.ms", "9223372036854775807"),
-        ("message.timestamp.type", "CreateTime"),
-        ("min.compaction.lag.ms", "0"),
-        ("min.insync.replicas", "1"),
-        ("remote.storage.enable", "false"),
-        ("retention.bytes", "-1"),
-        ("retention.ms", "604800000"),
-    ])
 }
 
 fn broker_configs() -> Configs {
@@ -148,7 +128,7 @@ impl State {
         Ok(Arc::clone(name))
     }
 
-    pub(super) fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
+    pub(super) fn metadata(&mut self, request: MetadataRequest) -> MetadataResponse {
         let names: Vec<TopicName> = match request.topics {
             Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
             None => {
@@ -156,6 +136,14 @@ impl State {
                 visible.map(|name| text(name)).collect()
             }
         };
+
+        if request.allow_auto_topic_creation
+            && let Some(partitions) = self.auto_created_partitions
+        {
+            for name in &names {
+                self.create_topic(name, partitions, Configs::new());
+            }
+        }
 
         let topics = names.into_iter().map(|name| {
             let shown = MetadataResponseTopic::default().with_name(Some(name.clone()));
@@ -284,17 +272,12 @@ impl State {
                 |key: &str| keys.is_empty() || keys.iter().any(|named| **named == *key);
             let requested = defaults.iter().filter(|(key, _)| is_requested(key));
             let configs = requested.map(|(key, default)| {
-                let synonym = request.include_synonyms.then(|| {
-                    DescribeConfigsSynonym::default()
-                        .with_name(text(key))
-                        .with_value(Some(text(default)))
-                        .with_source(DEFAULT)
-                });
+                let synonyms = request.include_synonyms.then(|| self.synonyms(key, own));
                 DescribeConfigsResourceResult::default()
                     .with_name(text(key))
                     .with_value(Some(text(own.get(key).unwrap_or(default))))
                     .with_config_source(if own.contains_key(key) { OWN } else { DEFAULT })
-                    .with_synonyms(synonym.into_iter().collect())
+                    .with_synonyms(synonyms.unwrap_or_default())
             });
             result.with_configs(configs.collect())
         });
@@ -307,11 +290,13 @@ impl State {
     ) -> IncrementalAlterConfigsResponse {
         let responses = request.resources.into_iter().map(|resource| {
             let mut keys = resource.configs.iter().map(|config| config.name.as_str());
+            let changes_fixed_config = keys.clone().any(|key| self.fixed_configs.contains(key));
             let code = match self.topics.get_mut(resource.resource_name.as_str()) {
                 None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Some(_) if !keys.all(|key| self.defaults.contains_key(key)) => {
                     ErrorCode::INVALID_CONFIG
                 }
+                Some(_) if changes_fixed_config => ErrorCode::POLICY_VIOLATION,
                 Some(_) if request.validate_only => ErrorCode::NONE,
                 Some(topic) => {
                     for config in &resource.configs {

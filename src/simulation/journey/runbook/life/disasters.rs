@@ -9,6 +9,7 @@ use truemirror_cli::operate::OperateError;
 use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_domain::types::TopicPartition;
 
+use super::retention::retention_ms;
 use super::{Life, pause};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
@@ -146,14 +147,14 @@ impl Life<'_> {
         self.settle().await;
     }
 
-    async fn kill(&self, side: usize) {
+    pub(super) async fn kill(&self, side: usize) {
         info!(side, "a cluster goes down");
         self.world.clusters[side].kill().await;
         pause().await;
     }
 
     /// The processes beside the cluster may have lived on, with their view of the other site.
-    async fn revive(&self, side: usize) {
+    pub(super) async fn revive(&self, side: usize) {
         if chance(60) {
             self.world.mirrors[1 - side].borrow_mut().kill_all();
         }
@@ -162,7 +163,7 @@ impl Life<'_> {
     }
 
     /// The command must succeed, whatever the site has heard of the other one.
-    async fn fail_over(&mut self, to: usize) {
+    pub(super) async fn fail_over(&mut self, to: usize) {
         let judge = self.judge(1 - to, "at a failover");
         let before = judge.before();
         let words = format!("failover {WAITING_STOP}");
@@ -208,6 +209,8 @@ impl Life<'_> {
 
             cluster.change(|state| state.create_topic(name, 1, Configs::new()));
             used.take(cluster, name, to);
+            // The mirror may not have seen the topic's configs before the disaster.
+            used.retention_ms = retention_ms(cluster, name);
             // The last changes of rights may not have arrived.
             used.rights.clear();
         }

@@ -7,6 +7,7 @@
 
 mod disasters;
 mod retention;
+mod waiting_repairs;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,8 @@ struct Used {
     /// The records of the first partition that the retention of a standby has removed, with their
     /// offsets. The other cluster must keep them.
     dropped: BTreeMap<u64, i64>,
+    /// The retention that the applications rely on. A switch must not shorten it.
+    retention_ms: u64,
 }
 
 impl Used {
@@ -189,7 +192,7 @@ impl<'w> Life<'w> {
 
         let cluster = &self.world.clusters[side];
         let has_one_side = self.has_one_side();
-        match below(22) {
+        match below(24) {
             0..3 if name != "t0" => {
                 self.used.remove(name);
                 self.give_up_records_of(name);
@@ -236,6 +239,8 @@ impl<'w> Life<'w> {
                 self.settle().await;
                 self.lose_state_topic(self.main);
             }
+            20 => Box::pin(self.outlive_retention_of_active_cluster(name)).await,
+            21 if has_one_side => Box::pin(self.outlive_retention_of_standby(name)).await,
             _ => self.write_when_allowed(name, side).await,
         }
     }
@@ -287,6 +292,7 @@ impl<'w> Life<'w> {
                 records: RefCell::default(),
                 rights: BTreeMap::new(),
                 dropped: BTreeMap::new(),
+                retention_ms: retention::retention_ms(&clusters[side], name),
             },
         );
 

@@ -8,12 +8,29 @@ use tracing::info;
 use super::Life;
 use crate::chance::offset_between;
 use crate::journey::applications::{Numbers, number};
+use crate::kafka::Kafka;
+
+/// The effective retention of a topic. Unlimited retention is the highest value.
+pub(super) fn retention_ms(cluster: &Kafka, name: &str) -> u64 {
+    let parsed = cluster.state().config(name, "retention.ms").parse();
+    parsed.unwrap_or(u64::MAX)
+}
 
 impl Life<'_> {
     /// A cluster removes the first records of a topic, if the configs in force allow it.
     pub(super) fn apply_retention(&mut self, name: &str, side: usize) {
+        self.apply_retention_up_to(name, side, offset_between);
+    }
+
+    /// `choose_start` picks the new log start offset between the old one and the last stable offset.
+    pub(super) fn apply_retention_up_to(
+        &mut self,
+        name: &str,
+        side: usize,
+        choose_start: fn(i64, i64) -> i64,
+    ) {
         let before = self.world.records();
-        let Some((start, removed)) = self.remove_first_records(name, side) else {
+        let Some((start, removed)) = self.remove_first_records(name, side, choose_start) else {
             return;
         };
         let used = self.used.get_mut(name).unwrap();
@@ -24,6 +41,11 @@ impl Life<'_> {
             used.dropped.extend(removed);
             return;
         }
+
+        assert!(
+            retention_ms(&self.world.clusters[side], name) >= used.retention_ms,
+            "a switch has shortened the retention of {name}, which deletes records: {removed:?}"
+        );
 
         // The copy follows this start, so it also loses the records that a standby has dropped.
         let overtaken = used.dropped.iter().filter(|(_, offset)| **offset < start);
@@ -40,7 +62,12 @@ impl Life<'_> {
     }
 
     /// Returns the new log start, and the removed records with their offsets.
-    fn remove_first_records(&self, name: &str, side: usize) -> Option<(i64, BTreeMap<u64, i64>)> {
+    fn remove_first_records(
+        &self,
+        name: &str,
+        side: usize,
+        choose_start: fn(i64, i64) -> i64,
+    ) -> Option<(i64, BTreeMap<u64, i64>)> {
         self.world.clusters[side].change(|state| {
             state.partition(name, 0).ok()?;
             if state.config(name, "retention.ms") == "-1" {
@@ -50,7 +77,7 @@ impl Life<'_> {
             let log = &mut state.partition(name, 0).ok()?.log;
             let old_start = log.start();
             let records = log.committed();
-            log.expire(offset_between(old_start, log.last_stable()));
+            log.expire(choose_start(old_start, log.last_stable()));
             let start = log.start();
             info!(side, name, start, "retention removes records");
 

@@ -1,0 +1,75 @@
+//! Repairs that wait for approval for longer than the retention of either cluster.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_domain::types::TopicPartition;
+
+use super::Life;
+use crate::chance::chance;
+use crate::journey::world::Events;
+
+/// In this time, undisturbed processes find a divergence and rescue its records.
+const REACTION_TIME: Duration = Duration::from_secs(90);
+
+/// A record that is written so long after a failover is clearly not one of its lost records.
+const AFTER_FAILOVER: Duration = Duration::from_secs(30);
+
+impl Life<'_> {
+    /// A superuser writes to the standby, and the active cluster's log start offset passes that record.
+    pub(super) async fn outlive_retention_of_active_cluster(&mut self, name: &str) {
+        let active = self.used[name].side;
+        self.settle().await;
+        let standby = &self.world.clusters[1 - active];
+        if !standby.state().topics.contains_key(name) {
+            return;
+        }
+
+        self.produce(&TopicPartition::new(name, 0), 1 - active);
+        self.leave_unattended().await;
+        for _ in 0..3 {
+            self.write(name, active);
+        }
+        self.apply_retention_up_to(name, active, |_, end| end);
+
+        if chance(50) {
+            self.world.mirrors[active].borrow_mut().kill_all();
+        }
+        self.settle().await;
+    }
+
+    /// A failed cluster returns with a lost record and a late one, and its own retention passes both.
+    pub(super) async fn outlive_retention_of_standby(&mut self, name: &str) {
+        let failed = self.main;
+        let partition = TopicPartition::new(name, 0);
+        self.settle().await;
+
+        let lost = self.produce(&partition, failed);
+        self.kill(failed).await;
+        self.fail_over(1 - failed).await;
+        sleep(AFTER_FAILOVER).await;
+        let late = self.produce(&partition, failed);
+        self.revive(failed).await;
+        self.leave_unattended().await;
+
+        let reverse_mirror = &self.world.mirrors[1 - failed];
+        let describing = reverse_mirror.borrow().command("describe --json");
+        let awaits_approval = describing.await.output.contains("repair-given-up");
+        let is_protected = awaits_approval && reverse_mirror.borrow().settings().rescue;
+        self.apply_retention_up_to(name, failed, |_, end| end);
+
+        let kept = self.world.records();
+        assert!(
+            !is_protected || lost.iter().chain(&late).all(|record| kept.contains(record)),
+            "records of {name} have expired while their repair was waiting"
+        );
+    }
+
+    async fn leave_unattended(&self) {
+        info!("no operator responds");
+        let events = self.world.events.replace(Events::None);
+        sleep(REACTION_TIME).await;
+        self.world.events.set(events);
+    }
+}
