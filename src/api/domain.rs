@@ -209,8 +209,10 @@ pub mod takeover {
 pub mod topic_configs {
     pub use truemirror_domain::topics::configs::{
         Ledger, OneByOne, OwnValues as Own, acts_otherwise, differences, in_words,
-        is_to_be_held_anew, renewed, still_to_be_restored, to_be_held,
+        is_to_be_held_anew, renewed, to_be_held,
     };
+
+    pub use crate::legacy::restore::still_to_be_restored;
 }
 
 pub mod types {

@@ -22,12 +22,14 @@ use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::stop::StopResult;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
+use truemirror_domain::topics::restoration::RecordedConfigs;
 use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
@@ -118,6 +120,50 @@ decisions! {
         topics.into_iter()
             .map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
             .collect()
+    }
+
+    /// Like `remember_within_turn`, and records the retention of the source topic with it.
+    #[doc(hidden)]
+    fn remember_with_retention(
+        draft, mirror: &Arc<str>, topic: Arc<str>, seen: TopicValue, retention: Retention
+    ) -> bool {
+        let is_written = draft.remember_within_turn(mirror, &topic, seen);
+        if is_written {
+            draft.set_note(mirror, &topic, Note::SourceRetention(retention));
+        }
+        is_written
+    }
+
+    /// See `Draft::renew_source_retention`.
+    #[doc(hidden)]
+    fn renew_source_retention(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Retention)>) -> () {
+        for (topic, retention) in topics {
+            draft.renew_source_retention(mirror, &topic, retention);
+        }
+    }
+
+    /// The recorded configs of those topics that have config overrides.
+    #[doc(hidden)]
+    fn recorded_configs(
+        draft, mirror: &Arc<str>, topics: Vec<Arc<str>>
+    ) -> BTreeMap<Arc<str>, RecordedConfigs> {
+        let recorded = topics.into_iter().filter_map(|topic| {
+            let note = draft.note(&NoteKind::SourceRetention.of(mirror, &topic));
+            let configs = RecordedConfigs {
+                restored: draft.topic(mirror, &topic)?.restored_configs.clone(),
+                source_retention: note.and_then(Note::source_retention).cloned(),
+            };
+            (!configs.restored.is_empty()).then_some((topic, configs))
+        });
+        recorded.collect()
+    }
+
+    /// See `Draft::end_changed_mismatches`.
+    #[doc(hidden)]
+    fn end_changed_mismatches(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Values)>) -> () {
+        for (topic, effective) in topics {
+            draft.end_changed_mismatches(mirror, &topic, &effective);
+        }
     }
 
     /// The topics that are currently mirrored with config overrides. The response authorizes

@@ -65,7 +65,8 @@ impl Earlier<'_> {
     }
 
     /// By partition: the offset below which the source never had records while it was active,
-    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` means unknown.
+    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` if that is unknown, or if
+    /// the source's retention is shorter than intended.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,
@@ -85,6 +86,10 @@ impl Earlier<'_> {
             let Some((there, _)) = self.there else {
                 return noted_here.max(without_note);
             };
+
+            if there.has_unintended_retention(topic, ids.source) {
+                return i64::MAX;
+            }
 
             let active_from = there.active_from(&name, ids.source).unwrap_or(without_note);
             noted_here

@@ -108,6 +108,12 @@ impl Handle {
         }
     }
 
+    /// The name of the state topic.
+    #[doc(hidden)]
+    pub fn topic_name(&self) -> Option<&Arc<str>> {
+        Some(&self.place.as_ref()?.topic)
+    }
+
     /// State partitions of this process that are not loaded yet.
     pub fn loading(&self) -> Vec<i32> {
         let loaded = self.loaded.borrow();

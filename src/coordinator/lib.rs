@@ -33,6 +33,7 @@ mod actor;
 mod claims;
 mod commands;
 mod compaction;
+mod configs;
 pub mod copies;
 mod decisions;
 mod earlier;

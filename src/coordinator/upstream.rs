@@ -155,14 +155,14 @@ impl Upstream {
             return Vec::new();
         };
         let mirrors = model.mirrors().into_keys();
-        let records = mirrors.filter_map(|mirror| model.topic(&mirror, topic));
-        let of_topic = records.filter(|record| {
+        let records = mirrors.filter_map(|mirror| Some((model.topic(&mirror, topic)?, mirror)));
+        let of_topic = records.filter(|(record, _)| {
             record.recreating.is_some()
                 || compare_topic_ids(record.destination_topic_id, Some(topic_id), 0)
                     == TopicIdentity::Same
         });
         of_topic
-            .flat_map(|record| record.restored_configs)
+            .flat_map(|(record, mirror)| model.owner_configs(&mirror, topic, record))
             .collect()
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod listener;
 pub(crate) mod logs;
 pub(crate) mod reasons;
 pub(crate) mod renamed;
+pub(crate) mod restore;
 pub(crate) mod security;
 pub(crate) mod takeover;
 pub(crate) mod tasks;

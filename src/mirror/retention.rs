@@ -292,6 +292,7 @@ pub(crate) fn bounds_read(
     effects: &mut Effects,
 ) {
     foreign_writes::end_read(partition, high_watermark, cx, effects);
+    partition.review_source_retention(cx);
 
     if !partition.logs().seems_cut(start) {
         let source_start = partition.logs().source_start;

@@ -10,6 +10,7 @@ pub mod applications;
 mod causes;
 mod commits_ahead;
 mod comparison;
+mod config_mismatches;
 mod conflict;
 mod deletions;
 mod differences;

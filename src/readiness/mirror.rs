@@ -332,6 +332,7 @@ impl MirrorView<'_> {
         findings.extend(self.task_findings().await);
         findings.extend(self.late_start_finding(&moving).await);
         findings.extend(self.size_limit_findings().await);
+        findings.extend(self.config_mismatch_findings());
         findings.extend(self.durability_findings(&moving).await);
 
         // The measurement of the loss looks only at the ends of the logs.

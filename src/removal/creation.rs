@@ -77,7 +77,7 @@ pub(super) async fn creation_obstacle(
         config_exclude: &|key: &str| settings.config_exclude.matches(key),
         replication_factor,
     };
-    let source = topic_configs(&to_be_copied(&configs.source, &Configs::new()));
+    let source = topic_configs(&to_be_copied(&configs.source, &configs.destination));
     let planned = creation(subject.partition_count(Side::Source), &source, policy);
     let destination = effective(&configs.destination);
     let held = held_configs(&source.effective, &destination);

@@ -124,7 +124,7 @@ impl MirrorService {
 
     /// What an operator must still acknowledge about the topic: writes to the source after the
     /// stop, a rescue topic, a write fence that somebody has removed, an incomplete copy, the
-    /// shortfall of a stop, or records that have expired since.
+    /// shortfall of a stop, configs that it could not restore, or records that have expired since.
     fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
@@ -137,9 +137,13 @@ impl MirrorService {
 
         let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
         let is_incomplete = is_stopped && model.never_copied(mirror, topic) > 0;
-        let has_noted_task = [NoteKind::FenceRemoved, NoteKind::Expired]
-            .into_iter()
-            .any(|kind| model.note(&kind.of(mirror, topic)).is_some());
+        let has_noted_task = [
+            NoteKind::FenceRemoved,
+            NoteKind::Expired,
+            NoteKind::ConfigMismatches,
+        ]
+        .into_iter()
+        .any(|kind| model.note(&kind.of(mirror, topic)).is_some());
         let stop = model.note(&NoteKind::Stop.of(mirror, topic));
         let falls_short = stop
             .as_ref()

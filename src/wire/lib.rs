@@ -5,6 +5,7 @@ pub mod api;
 pub mod batch;
 pub mod bounded;
 mod commands_record;
+pub mod configs_record;
 pub mod consumer_protocol;
 mod crc;
 mod decompress;

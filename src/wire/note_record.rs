@@ -1,9 +1,8 @@
 //! A note as bytes and back. Must not interpret a note.
 //!
-//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. A stop
-//! (`stop_record`), a selection (`selection_record`) and the differences (`differences_record`) have
-//! values of their own. The other notes have the value of type 10, a number for each of some
-//! partitions.
+//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. The notes in
+//! this table also have the value of type 10, a number for each of some partitions. The others have
+//! values of their own, such as that in `stop_record`.
 //!
 //! | note | numbers |
 //! |---|---|
@@ -41,6 +40,7 @@ use truemirror_domain::state_topic::values::{
 
 use crate::api::list_offsets::{EARLIEST, LATEST};
 use crate::bounded::EncodeError;
+use crate::configs_record::{MismatchesFields, RetentionFields};
 use crate::differences_record::DifferencesFields;
 use crate::group_record::INHERITED;
 use crate::selection_record::SelectionFields;
@@ -61,7 +61,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 27] = [
+const KINDS: [NoteKind; 29] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -89,6 +89,8 @@ const KINDS: [NoteKind; 27] = [
     NoteKind::Finished,
     NoteKind::MirrorFinished,
     NoteKind::FailoverOffsets,
+    NoteKind::SourceRetention,
+    NoteKind::ConfigMismatches,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -120,6 +122,8 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Finished => 82,
         NoteKind::MirrorFinished => 83,
         NoteKind::FailoverOffsets => 84,
+        NoteKind::SourceRetention => 85,
+        NoteKind::ConfigMismatches => 86,
     }
 }
 
@@ -175,6 +179,12 @@ fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError
             encode_fields(&SelectionFields { include, exclude }).map(Some)
         }
         Note::Differences(noted) => encode_fields(&DifferencesFields::of(noted)).map(Some),
+        Note::SourceRetention(retention) => {
+            encode_fields(&RetentionFields::of(retention)).map(Some)
+        }
+        Note::ConfigMismatches(mismatches) => {
+            encode_fields(&MismatchesFields::of(mismatches)).map(Some)
+        }
         _ => state_record::encode(&as_type_10(key, pack(note))).map(|(_, value)| value),
     }
 }
@@ -198,6 +208,14 @@ fn decode_value(
             let fields: DifferencesFields = decode_fields(type_id, value)?;
             Some(Note::Differences(fields.into_note()))
         }
+        NoteKind::SourceRetention => {
+            let fields: RetentionFields = decode_fields(type_id, value)?;
+            Some(Note::SourceRetention(fields.into_note()))
+        }
+        NoteKind::ConfigMismatches => {
+            let fields: MismatchesFields = decode_fields(type_id, value)?;
+            Some(Note::ConfigMismatches(fields.into_note()))
+        }
         _ => match state_record::decode(Some(key_of_type_10), Some(value))?.value {
             Some(StateValue::Group(GroupValue::Inherited(numbers))) => unpack(kind, numbers),
             _ => None,
@@ -216,7 +234,11 @@ fn with_type(key: &Bytes, type_id: i16) -> Bytes {
 /// `None` for a note with a value of its own.
 fn pack(note: &Note) -> Option<Numbers> {
     Some(match note {
-        Note::Stop(_) | Note::Selection(_) | Note::Differences(_) => return None,
+        Note::Stop(_)
+        | Note::Selection(_)
+        | Note::Differences(_)
+        | Note::ConfigMismatches(_)
+        | Note::SourceRetention(_) => return None,
         Note::Ended
         | Note::Returned
         | Note::FenceRemoved
@@ -268,7 +290,11 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
     let mut take = |place| numbers.remove(&place).unwrap_or(0).to_be_bytes();
 
     Some(match kind {
-        NoteKind::Stop | NoteKind::Selection | NoteKind::Differences => return None,
+        NoteKind::Stop
+        | NoteKind::Selection
+        | NoteKind::Differences
+        | NoteKind::ConfigMismatches
+        | NoteKind::SourceRetention => return None,
         NoteKind::Ended => Note::Ended,
         NoteKind::Returned => Note::Returned,
         NoteKind::FenceRemoved => Note::FenceRemoved,
@@ -361,6 +387,8 @@ fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
 mod tests {
     use std::time::Duration;
 
+    use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+    use truemirror_domain::state_topic::retention::Retention;
     use truemirror_domain::state_topic::shard_record::ShardRecord;
     use truemirror_domain::state_topic::stop::{
         Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
@@ -503,10 +531,21 @@ mod tests {
             exclude: vec!["orders-test".into()],
         });
         let differences = Note::Differences(crate::differences_record::example());
-        for (note, type_id) in numbered
-            .chain(stops)
-            .chain([(selection, 71), (differences, 78)])
-        {
+        let retention =
+            Note::SourceRetention(Retention([("retention.ms".into(), "7".into())].into()));
+        let mismatches = Note::ConfigMismatches(vec![ConfigMismatch {
+            key: "retention.ms".into(),
+            intended: "7".into(),
+            effective: "1".into(),
+            cause: "rejected".into(),
+            deletes_more: true,
+        }]);
+        for (note, type_id) in numbered.chain(stops).chain([
+            (selection, 71),
+            (differences, 78),
+            (retention, 85),
+            (mismatches, 86),
+        ]) {
             let key = note.kind().of(&"m".into(), &"t".into());
             for note in [None, Some(note)] {
                 let record = ShardRecord::Note(key.clone(), note);

@@ -98,6 +98,8 @@ codes! {
     StandbyStartsLate = "standby-starts-late",
     RecordsExpired = "records-expired",
     RetentionRaised = "retention-raised",
+    RetentionShortened = "retention-shortened",
+    ConfigNotRestored = "config-not-restored",
     LessDurable = "less-durable",
     NewTopics = "new-topics",
     NoLeader = "no-leader",

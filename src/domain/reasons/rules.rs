@@ -308,10 +308,12 @@ impl Code {
             },
 
             // Findings of a migration.
-            Self::NotWritable | Self::OlderVersion | Self::StopRuns => Rules {
-                in_finish: InFinish::Blocks,
-                ..usual
-            },
+            Self::NotWritable | Self::OlderVersion | Self::StopRuns | Self::RetentionShortened => {
+                Rules {
+                    in_finish: InFinish::Blocks,
+                    ..usual
+                }
+            }
             Self::ForeignWriter => Rules {
                 in_finish: InFinish::BlocksPair,
                 ..usual
@@ -371,6 +373,7 @@ impl Code {
             | Self::FenceRemoved
             | Self::RecordsExpired
             | Self::RetentionRaised
+            | Self::ConfigNotRestored
             | Self::LessDurable => usual,
         }
     }

@@ -16,6 +16,7 @@ impl Draft<'_> {
         self.acknowledge_shortfall(mirror, topic);
         self.remove_note(NoteKind::FenceRemoved.of(mirror, topic));
         self.remove_note(NoteKind::Expired.of(mirror, topic));
+        self.remove_note(NoteKind::ConfigMismatches.of(mirror, topic));
 
         let record = self.topic(mirror, topic);
         let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);

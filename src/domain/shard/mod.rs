@@ -5,6 +5,7 @@
 mod acknowledgements;
 mod acls;
 mod commands;
+mod configs;
 mod draft;
 mod epochs;
 mod fill_configs;

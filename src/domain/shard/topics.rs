@@ -184,6 +184,7 @@ impl Draft<'_> {
     pub fn forget_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
+            self.remove_note(NoteKind::SourceRetention.of(mirror, topic));
         }
     }
 

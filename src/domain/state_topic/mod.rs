@@ -3,6 +3,7 @@
 pub mod beginning;
 pub mod commands;
 pub mod compaction;
+pub mod config_mismatch;
 pub mod differences;
 pub mod finished;
 pub mod group_records;
@@ -11,6 +12,7 @@ pub mod leader_epochs;
 pub mod log_offsets;
 pub mod notes;
 pub mod permit;
+pub mod retention;
 pub mod route;
 pub mod selection;
 pub mod shard_record;

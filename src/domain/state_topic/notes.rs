@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use super::beginning::OldEnds;
 use super::compaction::Compaction;
+use super::config_mismatch::ConfigMismatch;
 use super::differences::NotedDifferences;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
 use super::log_offsets::LogOffsets;
 use super::permit::Permit;
+use super::retention::Retention;
 use super::selection::SelectionNote;
 use super::short_id::ShortId;
 use super::size_limit::RaisedLimit;
@@ -87,6 +89,11 @@ pub enum Note {
     /// behind. The history has these offsets only until the next turn in that direction. The key
     /// has the name of the rescue topic.
     FailoverOffsets(OffsetsByPartition),
+    /// The retention of the source topic. A failover needs it when the source is gone.
+    SourceRetention(Retention),
+    /// The configs that the last stop could not give the source's values. Each stays until an operator
+    /// changes or acknowledges it.
+    ConfigMismatches(Vec<ConfigMismatch>),
 }
 
 impl Note {
@@ -119,6 +126,8 @@ impl Note {
             Self::Finished(_) => NoteKind::Finished,
             Self::MirrorFinished => NoteKind::MirrorFinished,
             Self::FailoverOffsets(_) => NoteKind::FailoverOffsets,
+            Self::SourceRetention(_) => NoteKind::SourceRetention,
+            Self::ConfigMismatches(_) => NoteKind::ConfigMismatches,
         }
     }
 
@@ -210,6 +219,20 @@ impl Note {
             _ => None,
         }
     }
+
+    pub const fn source_retention(&self) -> Option<&Retention> {
+        match self {
+            Self::SourceRetention(retention) => Some(retention),
+            _ => None,
+        }
+    }
+
+    pub const fn config_mismatches(&self) -> Option<&Vec<ConfigMismatch>> {
+        match self {
+            Self::ConfigMismatches(mismatches) => Some(mismatches),
+            _ => None,
+        }
+    }
 }
 
 /// A [`Note`] without its value.
@@ -243,6 +266,8 @@ pub enum NoteKind {
     Finished,
     MirrorFinished,
     FailoverOffsets,
+    SourceRetention,
+    ConfigMismatches,
 }
 
 impl NoteKind {

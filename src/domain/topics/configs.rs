@@ -18,9 +18,10 @@ const TRIES: u32 = 3;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
-/// Configs that make brokers delete, refuse or change records, with Kafka's defaults.
-const ACTING: [(&str, &str); 11] = [
+/// Configs that make brokers delete, reject or change records, with Kafka's defaults.
+const ACTING: [(&str, &str); 12] = [
     (CLEANUP_POLICY, "delete"),
+    ("compression.type", "producer"),
     ("delete.retention.ms", "86400000"),
     ("max.compaction.lag.ms", "9223372036854775807"),
     ("max.message.bytes", "1048588"),
@@ -33,10 +34,10 @@ const ACTING: [(&str, &str); 11] = [
     ("retention.ms", "604800000"),
 ];
 
-/// True if the destination's `default` would delete, refuse or change other records than `value` at
-/// the source. An unknown default counts as Kafka's default.
+/// True if the destination's `default` may delete, reject or change other records than `value` does
+/// on the source. An unknown default may.
 pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
-    kafka_default(key).is_some_and(|usual| default.unwrap_or(usual) != value)
+    kafka_default(key).is_some() && default != Some(value)
 }
 
 /// Kafka's default of one of the [`ACTING`] configs.
@@ -155,30 +156,6 @@ pub fn is_to_be_held_anew(
     let held = held_configs(&source.effective, &destination.effective);
     let is_known = |key: &Arc<str>| known.iter().any(|(known_key, _)| known_key == key);
     !held.keys().all(is_known) || !to_be_held(source, destination, known, config_exclude).is_empty()
-}
-
-/// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that
-/// do not have the held value at the `destination`: an operator has changed them.
-pub fn still_to_be_restored(
-    refused: Vec<ConfigChange>,
-    destination: &Values,
-    config_exclude: impl Fn(&str) -> bool,
-) -> Vec<ConfigChange> {
-    let source: Values = refused
-        .iter()
-        .cloned()
-        .filter_map(|(key, value)| Some((key, value?)))
-        .collect();
-    let held = held_configs(&source, destination);
-    let has_held_value = |key: &Arc<str>| match (held.get(key), destination.get(key)) {
-        (Some(rule), Some(value)) => rule.is_met_by(value),
-        _ => true,
-    };
-
-    refused
-        .into_iter()
-        .filter(|(key, _)| !config_exclude(key) && has_held_value(key))
-        .collect()
 }
 
 /// A config whose change did not succeed.
@@ -415,7 +392,8 @@ mod tests {
             ("retention.ms", "-1", Some("-1"), false),
             ("retention.ms", "604800000", Some("-1"), true),
             ("retention.ms", "-1", None, true),
-            ("retention.ms", "604800000", None, false),
+            ("retention.ms", "604800000", None, true),
+            ("compression.type", "producer", Some("lz4"), true),
             ("cleanup.policy", "compact", None, true),
             ("segment.bytes", "1", Some("2"), false),
             ("min.insync.replicas", "2", Some("1"), false),
@@ -560,32 +538,6 @@ mod tests {
             shorter.effective.insert("retention.ms".into(), "1".into());
             let missing = to_be_held(source, &shorter, known, |_| excluded);
             assert_eq!(missing.len(), 2 - usize::from(stays), "{what}: {missing:?}");
-        }
-    }
-
-    #[test]
-    fn a_config_refused_at_the_stop_is_retried_until_an_operator_sets_it() {
-        let refused = vec![
-            wanted("cleanup.policy", Some("compact")),
-            wanted("max.message.bytes", None),
-            wanted("retention.ms", Some("9")),
-        ];
-        let left = |changed: &[(&str, &str)], excluded: &str| {
-            let here = configs(changed, &HELD).effective;
-            let left = still_to_be_restored(refused.clone(), &here, |key| key == excluded);
-            let keys = left.iter().map(|(key, _)| key.to_string());
-            keys.collect::<Vec<_>>().join(" ")
-        };
-        let all = "cleanup.policy max.message.bytes retention.ms";
-        assert_eq!(left(&[], ""), all);
-        assert_eq!(left(&[("compression.type", "gzip")], ""), all);
-        assert_eq!(
-            left(&[], "retention.ms"),
-            "cleanup.policy max.message.bytes"
-        );
-        for policy in ["compact", "delete"] {
-            let changed = [("cleanup.policy", policy), ("retention.ms", "5")];
-            assert_eq!(left(&changed, ""), "max.message.bytes");
         }
     }
 

@@ -10,6 +10,7 @@ pub mod prefix;
 pub mod read_only;
 pub mod replication;
 pub mod rescue;
+pub mod restoration;
 pub mod selection;
 pub mod size_limit;
 pub mod tiering;

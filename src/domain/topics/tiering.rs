@@ -29,17 +29,25 @@ pub enum Tiering {
 }
 
 impl Tiering {
+    /// The configs that [`Tiering::of`] reads.
+    pub const KEYS: [&str; 3] = [
+        "confluent.tier.enable",
+        REMOTE_STORAGE_ENABLE,
+        "remote.log.copy.disable",
+    ];
+
     /// Reads the effective configs of a topic.
     pub fn of(configs: &Values) -> Self {
         let is_on = |key| {
             let value = configs.get(key);
             value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
         };
-        if is_on("confluent.tier.enable") {
+        let [is_proprietary, is_enabled, is_read_only] = Self::KEYS.map(is_on);
+        if is_proprietary {
             Self::Proprietary
-        } else if !is_on("remote.storage.enable") {
+        } else if !is_enabled {
             Self::Off
-        } else if is_on("remote.log.copy.disable") {
+        } else if is_read_only {
             Self::ReadOnly
         } else {
             Self::Uploading

@@ -47,8 +47,8 @@ impl Switcher {
         self.context().destination.name()
     }
 
-    /// Checks the rights for the write fence, the elections and the commits. For the commits it
-    /// runs an ordinary round of the group sync.
+    /// Checks the rights for the write fence, the elections, the final configs and the commits. For
+    /// the commits it runs an ordinary round of the group sync.
     pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
         if let Some(obstacle) = self.context().states.late_appender() {
             return Event::Obstacle(obstacle);
@@ -64,6 +64,10 @@ impl Switcher {
             && let Some(missing) = Box::pin(missing_right(self.context())).await
         {
             return Event::Obstacle(format!("--raise-epochs: {missing}"));
+        }
+
+        if let Err(obstacle) = self.validate_final_configs(topics, options).await {
+            return obstacle;
         }
 
         // A retriable error is no missing right. The copy of the last commits waits for it.

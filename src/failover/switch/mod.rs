@@ -5,6 +5,7 @@ mod active_clients;
 mod context;
 mod dry_run;
 mod ends;
+mod final_configs;
 mod last_rounds;
 mod late_records;
 mod losses;

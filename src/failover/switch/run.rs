@@ -33,6 +33,9 @@ const REASON_PAUSE: Duration = Duration::from_secs(2);
 /// A comparison of the logs allows the stop for this long.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 
+/// A switch that has waited for so long validates its final configs again before its stop.
+const VALIDATION_LIFETIME: Duration = Duration::from_secs(10);
+
 /// The time limit of the attempt to lift the write fence. Its own job goes on after that.
 const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -85,6 +88,8 @@ pub(super) struct SwitchRun<'s> {
     /// The warnings about share groups, the write fence and the sync jobs. Each copy of the commits
     /// replaces them, because a cause can pass while the switch waits.
     last_warnings: Vec<String>,
+    /// When this process has validated the final configs of all topics.
+    validated_at: Option<Instant>,
 }
 
 impl<'s> SwitchRun<'s> {
@@ -95,6 +100,7 @@ impl<'s> SwitchRun<'s> {
             switch,
             losses: None,
             last_warnings: Vec::new(),
+            validated_at: None,
         }
     }
 
@@ -211,7 +217,9 @@ impl<'s> SwitchRun<'s> {
         switcher.configs.clone().last_round(&topic_set).await;
 
         self.losses = Some(Box::pin(switcher.losses(topics)).await);
-        switcher.check_rights(topics, &self.switch.options).await
+        let event = switcher.check_rights(topics, &self.switch.options).await;
+        self.validated_at = Some(Instant::now());
+        event
     }
 
     async fn set_fence(&self) -> Event {
@@ -229,6 +237,19 @@ impl<'s> SwitchRun<'s> {
         // A switch that resumes behind its check has not looked for them in this process.
         if self.losses.is_none() {
             self.losses = Some(Box::pin(switcher.losses(topics)).await);
+        }
+
+        if self
+            .validated_at
+            .is_none_or(|at| at.elapsed() > VALIDATION_LIFETIME)
+        {
+            if let Err(obstacle) = switcher
+                .validate_final_configs(topics, &self.switch.options)
+                .await
+            {
+                return obstacle;
+            }
+            self.validated_at = Some(Instant::now());
         }
 
         let is_fenced = self.switch.options.fence;
@@ -277,6 +298,7 @@ impl<'s> SwitchRun<'s> {
         if !partitions.added_topics.is_empty() {
             self.switch.topics.extend(partitions.added_topics);
             self.switch.topics.sort();
+            self.validated_at = None;
             self.record(step, None).await?;
             return Ok(Event::Added);
         }
@@ -360,6 +382,9 @@ impl<'s> SwitchRun<'s> {
             sleep(POLL_PAUSE).await;
         }
 
+        for warning in self.switcher.config_warnings(&self.switch.topics) {
+            self.add_warning(warning);
+        }
         self.warn_of_late_records().await;
 
         self.record(SwitchStep::Done, None).await?;

@@ -13,7 +13,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::topics::configs::acts_otherwise;
-use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values};
+use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values, timestamp_limits};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
 
@@ -31,7 +31,7 @@ const DELETE: i8 = 1;
 
 /// Whether the broker makes a change, or only checks that it would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AlterMode {
+pub enum AlterMode {
     Apply,
     ValidateOnly,
 }
@@ -43,6 +43,8 @@ pub struct ConfigSource(pub i8);
 impl ConfigSource {
     /// The value is set for this topic: `DYNAMIC_TOPIC_CONFIG`.
     pub const TOPIC: Self = Self(1);
+    /// `DEFAULT_CONFIG`.
+    pub(super) const DEFAULT: Self = Self(5);
 }
 
 /// One config value in force.
@@ -57,6 +59,19 @@ pub struct ConfigEntry {
     pub default: Option<Arc<str>>,
     /// True if the value cannot be changed.
     pub read_only: bool,
+}
+
+impl ConfigEntry {
+    /// A value that a topic inherits from its brokers.
+    #[doc(hidden)]
+    pub fn inherited(value: Arc<str>) -> Self {
+        Self {
+            value: Some(Arc::clone(&value)),
+            source: ConfigSource::DEFAULT,
+            default: Some(value),
+            read_only: false,
+        }
+    }
 }
 
 /// The values in force for one resource, by name.
@@ -83,11 +98,29 @@ pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     }
 }
 
-/// The configs that a destination topic needs, made from those of the source topic. A value from
-/// the defaults of the source's brokers counts as set for the topic if the default at the
-/// `destination` would delete, refuse or change other records.
+/// Adds the broker defaults that `other_topic` of the same cluster reveals. For a config that a topic
+/// overrides, Kafka does not report a default that is set in hours or minutes.
+pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs {
+    for (key, entry) in &mut configs {
+        if entry.default.is_none() {
+            entry.default = other_topic.get(key).and_then(|other| other.default.clone());
+        }
+    }
+    configs
+}
+
+/// The configs that a destination topic needs, made from those of the source topic. A broker default
+/// of the source that deletes, rejects or changes records counts as set for the topic, unless the
+/// `destination` is known to have the same default.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut configs = source.clone();
+    for (key, limit) in timestamp_limits(&effective(source)) {
+        let reported = source.get(&key).and_then(|entry| entry.value.as_ref());
+        if destination.contains_key(&key) && reported != Some(&limit) {
+            configs.insert(key, ConfigEntry::inherited(limit));
+        }
+    }
+
     for (key, entry) in &mut configs {
         let default = destination
             .get(key)
@@ -139,7 +172,7 @@ pub async fn describe(
     });
     let request = DescribeConfigsRequest::default()
         .with_resources(resources.collect())
-        .with_include_synonyms(resource_type == TOPIC && keys.is_none());
+        .with_include_synonyms(resource_type == TOPIC);
 
     let response = connection.call(&request, timeout).await?;
     let results = response.results.into_iter().map(|result| {
@@ -219,6 +252,16 @@ pub async fn alter_topic_configs<'t>(
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
     alter_configs(connection, TOPIC, topics, AlterMode::Apply, timeout).await
+}
+
+/// Like [`alter_topic_configs`], in either `mode`.
+pub async fn send_topic_configs(
+    connection: &Connection,
+    topics: Vec<(&Arc<str>, &[ConfigChange])>,
+    mode: AlterMode,
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
+    alter_configs(connection, TOPIC, topics, mode, timeout).await
 }
 
 pub(crate) async fn alter_configs<'r>(

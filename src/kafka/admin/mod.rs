@@ -22,11 +22,11 @@ use kafka_protocol::messages::{
 };
 use truemirror_wire::api::admin::text;
 
-pub(crate) use self::configs::{AlterMode, alter_configs};
+pub(crate) use self::configs::alter_configs;
 pub use self::configs::{
-    ConfigEntry, ConfigSource, Configs, alter_topic_configs, describe, describe_broker_configs,
-    describe_configs, describe_some_configs, effective, to_be_copied, topic_configs,
-    validate_topic_configs,
+    AlterMode, ConfigEntry, ConfigSource, Configs, alter_topic_configs, describe,
+    describe_broker_configs, describe_configs, describe_some_configs, effective,
+    send_topic_configs, to_be_copied, topic_configs, validate_topic_configs, with_defaults_of,
 };
 pub use self::errors::{AdminError, Refusal, is_retriable_admin_error};
 pub(crate) use self::errors::{ensure_accepted, left_out, outcome};

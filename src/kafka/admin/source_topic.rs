@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::topics::cleaning::undo_filling;
 use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values, held_configs};
 
@@ -44,10 +45,13 @@ impl SourceTopic {
                 continue;
             };
 
-            entry.value = value.clone().or_else(|| entry.default.clone());
+            // If the owner's value is an unknown default, the override stays: it deletes nothing.
+            if let Some(of_owner) = value.as_ref().or(entry.default.as_ref()) {
+                entry.value = Some(Arc::clone(of_owner));
+            }
             entry.source = match value {
                 Some(_) => ConfigSource::TOPIC,
-                None => DEFAULT,
+                None => ConfigSource::DEFAULT,
             };
         }
         Self { in_force, owned }
@@ -58,6 +62,11 @@ impl SourceTopic {
         to_be_copied(&self.owned, destination)
     }
 
+    /// The owner's effective values of the configs that delete records.
+    pub fn retention(&self) -> Retention {
+        Retention::of(&effective(&self.owned))
+    }
+
     /// The owner's values to copy, and the values in force.
     pub fn configs(&self, destination: &Configs) -> SourceConfigs {
         SourceConfigs {
@@ -66,9 +75,6 @@ impl SourceTopic {
         }
     }
 }
-
-/// `DEFAULT_CONFIG` of `DescribeConfigsResponse.ConfigSource`.
-const DEFAULT: ConfigSource = ConfigSource(5);
 
 #[cfg(test)]
 mod tests {
@@ -95,6 +101,32 @@ mod tests {
             let source = SourceTopic::new(described.clone(), &Vec::from_iter(restored));
             assert_eq!(&*source.in_force[POLICY], policy);
         }
+    }
+
+    #[test]
+    fn timestamp_limits_move_between_the_keys_of_different_kafka_versions() {
+        const MAX: &str = "9223372036854775807";
+        let key = |part: &str| Arc::<str>::from(format!("message.timestamp.{part}.max.ms"));
+        let defaults = |limits: &[(&str, &str)]| -> Configs {
+            let entry = |value: &str| ConfigEntry::inherited(value.into());
+            limits
+                .iter()
+                .map(|(part, value)| (key(part), entry(value)))
+                .collect()
+        };
+        let copied = |source: &Configs, destination: &Configs| {
+            SourceTopic::new(source.clone(), &[])
+                .configs(destination)
+                .own
+        };
+        let kafka_3_5 = defaults(&[("difference", "5")]);
+        let kafka_3_9 = defaults(&[("difference", "5"), ("before", "7"), ("after", MAX)]);
+        let kafka_4 = defaults(&[("before", MAX), ("after", "3600000")]);
+
+        assert_eq!(&*copied(&kafka_3_5, &kafka_4)[&key("before")], "5");
+        assert_eq!(&*copied(&kafka_3_9, &kafka_4)[&key("before")], "7");
+        assert_eq!(&*copied(&kafka_3_9, &kafka_4)[&key("after")], "5");
+        assert_eq!(&*copied(&kafka_4, &kafka_3_5)[&key("difference")], MAX);
     }
 
     #[test]
@@ -129,7 +161,8 @@ mod tests {
             };
             let restored = [(key.into(), restored.map(Arc::from))];
             let source = SourceTopic::new([(key.into(), entry)].into(), &restored);
-            let configs = source.configs(&Configs::new());
+            let destination = [("retention.ms".into(), ConfigEntry::inherited(WEEK.into()))];
+            let configs = source.configs(&destination.into());
             assert_eq!(configs.own.get(key).map(|own| &**own), copied, "{key}");
             assert_eq!(&*configs.effective[key], found);
         }

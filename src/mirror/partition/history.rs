@@ -82,7 +82,12 @@ impl Partition {
 
     /// The offset at which the destination's log is to start, if the source's log starts at
     /// `source_start`.
-    pub(crate) fn start_for(&self, source_start: i64) -> i64 {
+    pub(crate) fn start_for(&mut self, source_start: i64) -> i64 {
+        if let Some(ignored) = &mut self.ignored_source_start {
+            *ignored = source_start;
+            return self.first_offset;
+        }
+
         let trim = Destruction::LogStart {
             source_start,
             kept_below: self.kept_below,
@@ -90,6 +95,25 @@ impl Partition {
         match trim.clearance() {
             Some(_) => source_start.max(self.first_offset),
             None => self.first_offset,
+        }
+    }
+
+    fn has_source_with_unintended_retention(&self, cx: &Context) -> bool {
+        let source_model = cx.upstream.model();
+        source_model.is_some_and(|model| {
+            model.has_unintended_retention(&self.name.topic, self.source_topic_id)
+        })
+    }
+
+    /// Follows the source's log start offset again once an operator has decided on its retention.
+    pub(crate) fn review_source_retention(&mut self, cx: &Context) {
+        if let Some(start) = self.ignored_source_start
+            && let Some(ends) = self.logs.source_ends
+            && !self.has_source_with_unintended_retention(cx)
+        {
+            self.ignored_source_start = None;
+            let start = self.start_for(start);
+            self.logs.fetched(start, ends);
         }
     }
 
@@ -149,11 +173,17 @@ impl Partition {
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
-    /// Keeps the first records of the copy if the source has lost them as a standby.
+    /// Keeps the first records of the copy if the source has lost them as a standby, or through a
+    /// retention that nobody has intended.
     fn keep_own_beginning(&mut self, aligned: &EqualLogs, cx: &Context) {
+        self.ignored_source_start = None;
         // The fillers of a prefix or a gap must go in any case.
         if aligned.has_no_visible_record || self.recorded.value().fill_stage == FillStage::Prefix {
             return;
+        }
+
+        if self.has_source_with_unintended_retention(cx) {
+            self.ignored_source_start = Some(aligned.source_log_start_offset);
         }
 
         let source_model = cx.upstream.model();

@@ -102,6 +102,8 @@ pub(crate) struct Partition {
     /// For the reverse of a mirror that skipped old records: the destination keeps its records
     /// below this offset.
     kept_below: i64,
+    /// The source's log start offset, while the copy must not follow it.
+    ignored_source_start: Option<i64>,
     /// When this process took the partition.
     owned_since: Instant,
     /// `None` until this owner has seen the copy reach a last stable offset of the source.
@@ -169,6 +171,7 @@ impl Partition {
             listed_source_end: 0,
             first_offset: 0,
             kept_below: 0,
+            ignored_source_start: None,
             owned_since: Instant::now(),
             up_to_date: UpToDate::new(None),
             completeness: Completeness::default(),

@@ -2,6 +2,7 @@
 //! nor print: each command shows what it needs.
 
 pub mod cost;
+mod defaults;
 pub mod distance;
 mod error;
 pub(crate) mod samples;

@@ -26,10 +26,12 @@ use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
+    with_defaults_of,
 };
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
+use super::defaults::destination_defaults;
 use super::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// Topics of one DescribeConfigs.
@@ -147,7 +149,13 @@ pub(crate) async fn plan_topics(
     }
 
     let names: Vec<Arc<str>> = requested.keys().cloned().collect();
-    let (source, destination) = configs_of_both(clusters, &names).await;
+    let (source, mut destination) = configs_of_both(clusters, &names).await;
+    let defaults = Box::pin(destination_defaults(clusters))
+        .await
+        .unwrap_or_default();
+    for configs in destination.values_mut().flatten() {
+        *configs = with_defaults_of(&defaults, std::mem::take(configs));
+    }
 
     clusters
         .states
@@ -245,8 +253,9 @@ pub(crate) async fn plan_topics(
     let created = stream::iter(missing)
         .map(|(name, partitions)| {
             let source = &source;
+            let defaults = &defaults;
             async move {
-                let plan = create(clusters, &name, partitions, source).await;
+                let plan = create(clusters, &name, partitions, source, defaults).await;
                 (name, Topic::new(partitions, plan))
             }
         })
@@ -446,9 +455,10 @@ async fn create(
     name: &Arc<str>,
     partitions: i32,
     source: &Described<SourceTopic>,
+    defaults: &Configs,
 ) -> TopicPlan {
     let source = match described(clusters.source, name, source) {
-        Ok(configs) => configs.configs(&Configs::new()),
+        Ok(configs) => configs.configs(defaults),
         Err(unknown) => return unknown,
     };
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use truemirror_domain::topics::configs::OneByOne;
 use truemirror_domain::topics::desired::ConfigChange;
-use truemirror_kafka::admin::{Refusal, alter_topic_configs};
+use truemirror_kafka::admin::{AlterMode, Refusal, send_topic_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
 /// Topics in one request.
-const TOPICS_AT_ONCE: usize = 200;
+pub(super) const TOPICS_AT_ONCE: usize = 200;
 
 /// The outcome of changes.
 #[derive(Debug, Default)]
@@ -30,16 +30,18 @@ pub(crate) struct RefusedChange {
     pub(crate) refusal: Refusal,
 }
 
-/// Makes these changes, by topic.
+/// Makes or validates these changes, by topic.
 pub(crate) async fn alter(
     connection: &Connection,
     changes: &[(Arc<str>, Vec<ConfigChange>)],
+    mode: AlterMode,
     timeout: Duration,
 ) -> Result<Altered, RequestError> {
     let mut altered = Altered::default();
     for topics in changes.chunks(TOPICS_AT_ONCE) {
         let requested = topics.iter().map(|(topic, changes)| (topic, &**changes));
-        let mut responses = alter_topic_configs(connection, requested, timeout).await?;
+        let mut responses =
+            send_topic_configs(connection, requested.collect(), mode, timeout).await?;
 
         let mut suspects = Vec::new();
         for (topic, changes) in topics {
@@ -64,7 +66,7 @@ pub(crate) async fn alter(
             }
         }
 
-        try_each(connection, suspects, timeout, &mut altered).await?;
+        try_each(connection, suspects, mode, timeout, &mut altered).await?;
     }
     Ok(altered)
 }
@@ -74,6 +76,7 @@ pub(crate) async fn alter(
 async fn try_each(
     connection: &Connection,
     mut suspects: Vec<(Arc<str>, OneByOne<Refusal>)>,
+    mode: AlterMode,
     timeout: Duration,
     altered: &mut Altered,
 ) -> Result<(), RequestError> {
@@ -91,7 +94,8 @@ async fn try_each(
         let request = requested
             .iter()
             .map(|(_, topic, change)| (topic, &change[..]));
-        let mut responses = alter_topic_configs(connection, request, timeout).await?;
+        let mut responses =
+            send_topic_configs(connection, request.collect(), mode, timeout).await?;
 
         for (position, topic, [change]) in requested {
             let Some((_, tries)) = suspects.get_mut(position) else {

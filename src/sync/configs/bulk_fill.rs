@@ -19,7 +19,7 @@ use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::{
-    Refusal, describe_some_configs, is_retriable_admin_error, topic_configs,
+    AlterMode, Refusal, describe_some_configs, is_retriable_admin_error, topic_configs,
 };
 use truemirror_kafka::cluster::{Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
@@ -158,7 +158,13 @@ impl FillConfigs {
             }
         }
 
-        let altered = alter(&connection, &due, self.context.request_timeout).await;
+        let altered = alter(
+            &connection,
+            &due,
+            AlterMode::Apply,
+            self.context.request_timeout,
+        )
+        .await;
         let altered = altered.map_err(message)?;
         for refused in &altered.refused {
             let RefusedChange {

@@ -14,6 +14,8 @@
 
 pub(crate) mod alter;
 pub mod bulk_fill;
+pub(crate) mod defaults;
+pub mod final_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use truemirror_domain::comparison::Difference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, Retention};
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
@@ -40,21 +43,20 @@ use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
-    ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective,
-    is_retriable_admin_error, topic_configs,
+    AlterMode, ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective,
+    is_retriable_admin_error, topic_configs, with_defaults_of,
 };
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_wire::error_code::ErrorCode;
 
+use self::alter::TOPICS_AT_ONCE;
+use self::defaults::broker_defaults;
 use crate::configs::alter::{Altered, RefusedChange, alter};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 use crate::jobs::source_topics::{topic_ids, unchanged};
-
-/// Topics that are described in one request.
-const TOPICS_AT_ONCE: usize = 200;
 
 /// Pause between checks of the retention of held topics. Brokers delete expired records every few
 /// minutes.
@@ -68,9 +70,6 @@ const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
 const ROUND_IN_REQUEST_TIMEOUTS: u32 = 5;
-
-/// The configs by which a broker deletes records. Held topics have -1 for both.
-const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 
 /// After so many changes of a topic's retention, a program makes them, not an operator.
 const CHANGES_BY_A_PROGRAM: u32 = 3;
@@ -192,6 +191,8 @@ struct DueChanges {
     changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
     /// By topic: new values to restore at STOPPED.
     renewed: Vec<(Arc<str>, Vec<ConfigChange>)>,
+    /// The topics whose retention on the source is not the recorded one.
+    retentions: Vec<(Arc<str>, Retention)>,
     /// The topics that must be held with other values.
     held_anew: Vec<Arc<str>>,
     /// All configs that differ, also those that are not sent again.
@@ -204,12 +205,17 @@ impl DueChanges {
     fn topics(&self) -> BTreeSet<&Arc<str>> {
         let changed = self.changes.iter().chain(&self.renewed);
         let changed = changed.map(|(topic, _)| topic);
-        changed.chain(&self.held_anew).collect()
+        let with_retention = self.retentions.iter().map(|(topic, _)| topic);
+        changed
+            .chain(with_retention)
+            .chain(&self.held_anew)
+            .collect()
     }
 
     fn retain(&mut self, fits: impl Fn(&Arc<str>) -> bool) {
         self.changes.retain(|(topic, _)| fits(topic));
         self.renewed.retain(|(topic, _)| fits(topic));
+        self.retentions.retain(|(topic, _)| fits(topic));
         self.held_anew.retain(fits);
     }
 }
@@ -316,7 +322,8 @@ impl ConfigCopy {
             let connection = self.context.destination.any(Lane::Control).await;
             let connection = connection.map_err(unreached)?;
             let limit = self.context.request_timeout;
-            let described = describe_some_configs(&connection, names, &RETENTION, limit).await;
+            let described =
+                describe_some_configs(&connection, names, &RETENTION_LIMITS, limit).await;
             for (topic, configs) in described.map_err(unreached)? {
                 if configs.is_ok_and(|configs| self.check_expiry(&topic, &effective(&configs))) {
                     // If the queue is full, the next check repeats the request.
@@ -330,7 +337,7 @@ impl ConfigCopy {
     /// True if records of a held topic may expire at the destination. Logs once that another
     /// program keeps changing the retention.
     fn check_expiry(&mut self, topic: &Arc<str>, at_destination: &Values) -> bool {
-        let changed = RETENTION.iter().find_map(|key| {
+        let changed = RETENTION_LIMITS.iter().find_map(|key| {
             let value = at_destination.get(*key).filter(|value| ***value != *"-1")?;
             Some(format!("{key}={value}"))
         });
@@ -389,9 +396,21 @@ impl ConfigCopy {
         held: BTreeMap<Arc<str>, HeldTopic>,
     ) -> Result<Option<String>, String> {
         let names: Vec<Arc<str>> = held.keys().cloned().collect();
+        let MirrorContext {
+            destination,
+            states,
+            request_timeout,
+            ..
+        } = &self.context;
+        let connection = destination.any(Lane::Control).await.map_err(unreached)?;
+        let defaults = broker_defaults(&connection, states, *request_timeout)
+            .await
+            .map_err(unreached)?;
+
         let mut due = DueChanges::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
-            self.compare_chunk(names, &held, &mut due).await?;
+            self.compare_chunk(names, &held, &defaults, &mut due)
+                .await?;
         }
         self.retain_mirrored(&mut due, &held).await?;
         if !self.is_last {
@@ -412,6 +431,13 @@ impl ConfigCopy {
             self.hold.try_send(topic).ok();
         }
 
+        if !due.retentions.is_empty() {
+            let renewing = self
+                .context
+                .states
+                .renew_source_retention(mirror, due.retentions);
+            renewing.await.map_err(|error| error.to_string())?;
+        }
         if !due.renewed.is_empty() {
             self.context
                 .states
@@ -431,6 +457,7 @@ impl ConfigCopy {
         &mut self,
         names: &[Arc<str>],
         held: &BTreeMap<Arc<str>, HeldTopic>,
+        defaults: &Configs,
         due: &mut DueChanges,
     ) -> Result<(), String> {
         // The source's topic can be a held copy itself. Its own values are in the source's state
@@ -457,6 +484,7 @@ impl ConfigCopy {
                 && let Some(held_topic) = held.get(topic)
             {
                 let original = SourceTopic::new(original, &[before, restored(topic)].concat());
+                let copy = with_defaults_of(defaults, copy);
                 self.compare(topic, &original, &copy, held_topic, &storage, due)
                     .await;
             }
@@ -558,6 +586,16 @@ impl ConfigCopy {
             due.renewed.push((Arc::clone(topic), restored));
         }
 
+        let retention = original.retention();
+        let recorded = self
+            .context
+            .states
+            .model()
+            .source_retention(&self.context.mirror, topic);
+        if recorded.as_ref() != Some(&retention) {
+            due.retentions.push((Arc::clone(topic), retention));
+        }
+
         let copied =
             |key: &str| is_copied(key, &exclude) && !is_reserved(&held_topic.restored, key);
         let mut differ = differences(&source, &destination, &held, copied);
@@ -593,7 +631,13 @@ impl ConfigCopy {
             .map_err(|error| error.to_string())?;
         changes.retain(|(topic, _)| held.contains(topic));
 
-        let altered = alter(&connection, &changes, self.context.request_timeout).await;
+        let altered = alter(
+            &connection,
+            &changes,
+            AlterMode::Apply,
+            self.context.request_timeout,
+        )
+        .await;
         let Altered {
             taken,
             refused,

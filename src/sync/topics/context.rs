@@ -12,6 +12,7 @@ use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
 use truemirror_domain::standing::TopicClaims;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
@@ -199,10 +200,23 @@ impl Context {
             .states
             .remember_within_turn(mirror, topic, value)
             .await?;
-        if !is_written {
-            return Err(StepError::Unreached("the topic is stopped".into()));
-        }
-        Ok(())
+        ensure_written(is_written)
+    }
+
+    /// Like [`Self::write_record`], for a topic that is about to get its config overrides.
+    pub(super) async fn write_record_with_retention(
+        &self,
+        topic: &Arc<str>,
+        value: TopicValue,
+        source_retention: Retention,
+    ) -> Result<(), StepError> {
+        let writing = self.states.remember_with_retention(
+            &self.mirror,
+            Arc::clone(topic),
+            value,
+            source_retention,
+        );
+        ensure_written(writing.await?)
     }
 
     pub(super) async fn remove_record(&self, topic: &Arc<str>) -> Result<(), StepError> {
@@ -210,4 +224,11 @@ impl Context {
         let topic = Arc::clone(topic);
         Ok(self.states.forget_topic(mirror, topic).await?)
     }
+}
+
+fn ensure_written(is_written: bool) -> Result<(), StepError> {
+    if !is_written {
+        return Err(StepError::Unreached("the topic is stopped".into()));
+    }
+    Ok(())
 }

@@ -89,6 +89,7 @@ pub(super) async fn create(
 ) -> Result<(), StepError> {
     let source = source_configs(context, topic).await?;
     let defaults = destination_defaults(context).await?;
+    let source_retention = source.retention();
     let source = source.configs(&defaults);
     // The configs are those of the mirrored topic only if the source still has this topic.
     let original = at_source(context, topic, source_topic_id).await?;
@@ -170,7 +171,9 @@ pub(super) async fn create(
         restored_configs: restored,
         ..TopicValue::default()
     };
-    context.write_record(topic, remembered).await?;
+    context
+        .write_record_with_retention(topic, remembered, source_retention)
+        .await?;
 
     let created = try_to_create(&connection, &mut new, Purpose::Create, &held, context).await;
     let error = match created {

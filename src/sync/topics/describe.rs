@@ -144,14 +144,11 @@ pub(super) async fn source_configs(
     }
 }
 
-/// Configs with the defaults of the destination's brokers. Each topic shows them, and the state
-/// topic exists before all others. Empty if the destination refuses: Kafka's defaults count then,
-/// until the topic is held.
+/// Configs with the defaults of the destination's brokers.
 pub(super) async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
-    let configs = context
+    context
         .requests
-        .configs(&connection, &context.state_topic, context.request_timeout)
-        .await?;
-    Ok(configs.unwrap_or_default())
+        .defaults(&connection, &context.states, context.request_timeout)
+        .await
 }

@@ -20,7 +20,7 @@ use truemirror_domain::topics::desired::{
 };
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::source_topic::SourceTopic;
-use truemirror_kafka::admin::{AdminError, topic_configs};
+use truemirror_kafka::admin::{AdminError, topic_configs, with_defaults_of};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::consumer_groups::offsets::logs;
@@ -29,7 +29,9 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::compaction::{note_compaction, note_end_of_compaction};
 use super::context::Context;
-use super::describe::{at_destination, at_source, count, destination_configs, source_configs};
+use super::describe::{
+    at_destination, at_source, count, destination_configs, destination_defaults, source_configs,
+};
 use super::expired::{Moment, note_expired};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::{note_first_ends, note_late_start};
@@ -165,7 +167,11 @@ async fn hold(
     };
 
     let connection = context.destination.any(Lane::Control).await?;
-    let described = destination_configs(context, &connection, topic).await?;
+    let (described, defaults) = tokio::join!(
+        destination_configs(context, &connection, topic),
+        destination_defaults(context)
+    );
+    let described = with_defaults_of(&defaults?, described?);
     let source = original.configs(&described);
     let destination = topic_configs(&described);
     let held = held_configs(&source.effective, &destination.effective);
@@ -197,7 +203,9 @@ async fn hold(
         first_partitions: Some(count(&copy)),
         ..TopicValue::default()
     };
-    context.write_record(topic, new_record).await?;
+    context
+        .write_record_with_retention(topic, new_record, original.retention())
+        .await?;
 
     let is_compacted = tombstones_kept(&source.effective).is_some();
     if is_compacted {

@@ -537,10 +537,6 @@ impl TopicReconciler {
         match (source, destination) {
             (Ok(source), Ok(destination)) => {
                 self.reconcile_all(source, destination);
-                self.measure_copies(BySide {
-                    source,
-                    destination,
-                });
             }
             (Err(_), Ok(destination)) => {
                 self.take_destination(None, destination);
@@ -550,6 +546,7 @@ impl TopicReconciler {
         }
 
         if let Ok(destination) = destination {
+            self.inspect_copies(source.as_ref().ok().cloned(), Arc::clone(destination));
             self.others = others::sample(destination, |name| {
                 *name == self.context.state_topic
                     || (self.topics.get(name).is_some()
@@ -560,17 +557,26 @@ impl TopicReconciler {
         Ok(())
     }
 
-    /// Measures the copies in each regular round, but not in the quick rounds after an error.
-    fn measure_copies(&mut self, listings: BySide<&Arc<Metadata>>) {
+    /// Reads sizes and configs in each regular round, but not in the quick rounds after an error.
+    fn inspect_copies(&mut self, source: Option<Arc<Metadata>>, destination: Arc<Metadata>) {
         if !self.context.coordinates() || Instant::now() < self.next_measurement {
             return;
         }
         self.next_measurement = Instant::now() + self.mirror.refresh_interval / 2;
 
         let context = Arc::clone(&self.context);
-        let listings = listings.map(Arc::clone);
         self.effects.push(Effect::run(async move {
-            let _noted = Box::pin(size_limit::note_excess(&context, listings)).await;
+            // After an error, the next round tries again.
+            Box::pin(restore::review_mismatches(&context)).await.ok();
+            if let Some(source) = source {
+                let listings = BySide {
+                    source,
+                    destination,
+                };
+                Box::pin(size_limit::note_excess(&context, listings))
+                    .await
+                    .ok();
+            }
             Event::Measured
         }));
     }

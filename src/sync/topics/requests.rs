@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_coordinator::Upstream;
+use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::replication::Replication;
@@ -20,6 +20,7 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use super::batches::RequestBatches;
 use super::step_error::StepError;
+use crate::configs::defaults::broker_defaults;
 
 type ByTopic<T> = BTreeMap<Arc<str>, T>;
 type Outcomes = Result<ByTopic<Result<(), Refusal>>, RequestError>;
@@ -33,6 +34,7 @@ pub(super) struct Requests {
     creations: RequestBatches<NewTopic, Outcomes>,
     changes: RequestBatches<(Arc<str>, Vec<ConfigChange>), Outcomes>,
     factors: RequestBatches<(), i16>,
+    defaults: RequestBatches<(), Result<Configs, StepError>>,
     catch_ups: RequestBatches<(), ()>,
 }
 
@@ -70,6 +72,19 @@ impl Requests {
         part_of(&*batch.await, topic)?.ok_or_else(|| {
             StepError::Waiting("the response to DescribeConfigs does not contain the topic".into())
         })
+    }
+
+    /// See [`broker_defaults`].
+    pub(super) async fn defaults(
+        &self,
+        connection: &Connection,
+        states: &Handle,
+        timeout: Duration,
+    ) -> Result<Configs, StepError> {
+        let broker = connection.clone();
+        let states = states.clone();
+        let send = async move |_| Ok(broker_defaults(&broker, &states, timeout).await?);
+        Result::clone(&*self.defaults.join(connection.peer(), (), 1, send).await)
     }
 
     pub(super) async fn ends(

@@ -1,27 +1,26 @@
 //! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and
 //! removes the ACL that denies writes. Must not decide when a topic is stopped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 use truemirror_domain::shard::EpochChange;
+use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::configs::{in_words, still_to_be_restored};
-use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::admin::{AdminError, effective};
-use truemirror_kafka::cluster::tools::quoted;
+use truemirror_kafka::admin::effective;
 use truemirror_kafka::cluster::{Lane, Topics};
 
 use super::context::Context;
-use super::describe::{at_destination, destination_configs};
+use super::describe::at_destination;
 use super::hand_over;
 use super::size_limit::keep_room;
 use super::step_error::{StepError, refused_configs};
-use crate::configs::alter::alter;
+use crate::configs::final_changes::{FinalChanges, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
@@ -50,33 +49,13 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
             "the destination topic was deleted: truemirror does not restore its configs"
         );
         record.restored_configs.clear();
-    } else if !record.last_round_made {
-        if let Some(groups) = &context.last_round {
-            groups.of(topic).await;
-        }
-        Box::pin(keep_room(context, vec![(topic, &mut record)])).await?;
+        record.last_round_made = true;
     }
-    record.last_round_made = true;
-
-    let has_configs = !record.restored_configs.is_empty();
-    let restored = restore_configs(context, topic, &mut record.restored_configs).await;
-    context.write_record(topic, record.clone()).await?;
-    if has_configs && restored.is_ok() {
-        info!(mirror = %context.mirror, %topic, "original topic configs restored");
-    }
-
-    // A refused config must not keep other clients from writing.
-    let write_denied = record.write_denied;
-    Box::pin(hand_over::lift(context, &[(Arc::clone(topic), record)])).await?;
-    if write_denied {
-        let read_only = &context.read_only;
-        read_only.lift(std::slice::from_ref(topic)).await?;
-    }
-    restored
+    Box::pin(give_back(context, vec![(Arc::clone(topic), record)])).await
 }
 
-/// Restores many stopped topics with shared requests, in the order of [`restore`]. Skips a topic
-/// that is a special case: [`restore`] runs for each topic afterwards, and also reports errors.
+/// Restores many stopped topics with shared requests. Skips a topic that is a special case:
+/// [`restore`] runs for each topic afterwards, and also reports errors.
 pub(super) async fn restore_together(
     context: &Context,
     topics: &[Arc<str>],
@@ -98,58 +77,85 @@ pub(super) async fn restore_together(
     if due.is_empty() {
         return Ok(());
     }
+    Box::pin(give_back(context, due)).await
+}
 
-    let unchecked = due.iter_mut().filter(|(_, record)| !record.last_round_made);
-    Box::pin(keep_room(
-        context,
-        unchecked.map(|(topic, record)| (&*topic, record)).collect(),
-    ))
-    .await?;
+/// Fails if a topic still has its config overrides afterwards.
+async fn give_back(
+    context: &Context,
+    mut due: Vec<(Arc<str>, TopicValue)>,
+) -> Result<(), StepError> {
+    let requests = final_changes(context).await?;
+    let (plans, ()) = tokio::join!(
+        plan_changes(context, &requests, &due),
+        sync_last_offsets(context, &due)
+    );
+    let plans = plans?;
 
-    let mut rounds = Vec::new();
-    let mut changes = Vec::new();
-    for (topic, record) in &due {
-        if let Some(groups) = &context.last_round
-            && !record.last_round_made
-        {
-            rounds.push(groups.of(topic));
-        }
-        if !record.restored_configs.is_empty() {
-            changes.push((Arc::clone(topic), record.restored_configs.clone()));
-        }
-    }
-
-    // The task must not yield between the requests, so that one last round serves them all.
-    tokio::task::unconstrained(join_all(rounds)).await;
-
-    let connection = context.destination.any(Lane::Control).await?;
-    let altered = alter(&connection, &changes, context.request_timeout).await?;
-    let taken: BTreeSet<_> = altered.taken.into_iter().collect();
+    let mut restored = BTreeSet::new();
+    let outcome = restore_configs(context, &requests, &plans, &mut restored).await;
 
     let mut writes = Vec::new();
-    let mut denied = Vec::new();
     for (topic, record) in &mut due {
-        let had_configs = !record.restored_configs.is_empty();
-        let configs = &mut record.restored_configs;
-        configs.retain(|config| !taken.contains(&(Arc::clone(topic), config.clone())));
-        if had_configs && configs.is_empty() {
-            info!(mirror = %context.mirror, %topic, "original topic configs restored");
-        }
         record.last_round_made = true;
-        if record.write_denied {
-            denied.push(Arc::clone(topic));
-        }
+        record.restored_configs = match plans.get(topic) {
+            Some(plan) if !restored.contains(topic) => plan.changes(),
+            _ => Vec::new(),
+        };
         writes.push(context.write_record(topic, record.clone()));
     }
     for written in join_all(writes).await {
         written?;
     }
 
+    // An error about configs must not keep clients from writing.
     Box::pin(hand_over::lift(context, &due)).await?;
+    due.retain(|(_, record)| record.write_denied);
+    let denied: Vec<_> = due.into_iter().map(|(topic, _)| topic).collect();
     if !denied.is_empty() {
         context.read_only.lift(&denied).await?;
     }
-    Ok(())
+    outcome
+}
+
+async fn final_changes(context: &Context) -> Result<FinalChanges, StepError> {
+    Ok(FinalChanges {
+        connection: context.destination.any(Lane::Control).await?,
+        timeout: context.request_timeout,
+    })
+}
+
+async fn sync_last_offsets(context: &Context, due: &[(Arc<str>, TopicValue)]) {
+    let Some(groups) = &context.last_round else {
+        return;
+    };
+    let unsynced = due.iter().filter(|(_, record)| !record.last_round_made);
+    let rounds: Vec<_> = unsynced.map(|(topic, _)| groups.of(topic)).collect();
+
+    // The task must not yield between the requests, so that one last round serves them all.
+    tokio::task::unconstrained(join_all(rounds)).await;
+}
+
+async fn plan_changes(
+    context: &Context,
+    requests: &FinalChanges,
+    due: &[(Arc<str>, TopicValue)],
+) -> Result<Restorations, StepError> {
+    let topics_with = |fits: fn(&TopicValue) -> bool| -> Vec<Arc<str>> {
+        let fitting = due.iter().filter(|(_, record)| fits(record));
+        fitting.map(|(topic, _)| Arc::clone(topic)).collect()
+    };
+
+    let overridden = topics_with(|record| !record.restored_configs.is_empty());
+    let exclude = &context.settings.config_exclude;
+    let mut plans = requests
+        .plan(&context.states, &context.mirror, overridden, exclude)
+        .await?;
+
+    // The record of an earlier attempt has the raised limit, which must not be raised again.
+    let unmeasured = topics_with(|record| !record.last_round_made);
+    Box::pin(keep_room(context, unmeasured, &mut plans)).await?;
+    Ok(plans)
 }
 
 /// False if the destination has no topic of this name, or another one. Checks twice: a lagging
@@ -170,53 +176,90 @@ async fn is_still_there(
     is_there().await
 }
 
-/// Restores configs of a topic. Only the configs that are not yet restored stay in `configs`.
+/// Makes the changes, and adds each topic that needs no further attempt to `restored`. A rejected
+/// value is only recorded, because it must not hold up a failover.
 async fn restore_configs(
     context: &Context,
-    topic: &Arc<str>,
-    configs: &mut Vec<ConfigChange>,
+    requests: &FinalChanges,
+    plans: &Restorations,
+    restored: &mut BTreeSet<Arc<str>>,
 ) -> Result<(), StepError> {
-    if configs.is_empty() {
+    let outcomes = requests.apply(plans).await?;
+    let mismatches = requests.read_back(plans, &outcomes).await?;
+
+    // The notes come before the end of the stop, so a reverse mirror never starts without them.
+    note_mismatches(context, &mismatches).await?;
+    restored.extend(mismatches.into_keys());
+
+    let failed = outcomes
+        .into_iter()
+        .find(|(topic, _)| !restored.contains(topic));
+    match failed {
+        None => Ok(()),
+        Some((topic, Err(error))) => {
+            Err(refused_configs(error, &context.destination.tools(), &topic))
+        }
+        Some((_, Ok(_))) => Err(StepError::Waiting(
+            "the destination does not report the restored configs".into(),
+        )),
+    }
+}
+
+async fn note_mismatches(
+    context: &Context,
+    by_topic: &BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
+) -> Result<(), StepError> {
+    let mirror = &context.mirror;
+    let mut notes = Vec::new();
+    for (topic, mismatches) in by_topic {
+        if mismatches.is_empty() {
+            info!(%mirror, %topic, "original topic configs restored");
+            continue;
+        }
+
+        for mismatch in mismatches {
+            warn!(
+                %mirror, %topic, key = %mismatch.key,
+                "the topic has {mismatch} on {}; truemirror status shows how to correct it",
+                context.destination.name()
+            );
+        }
+        notes.push((
+            Arc::clone(topic),
+            Note::ConfigMismatches(mismatches.clone()),
+        ));
+    }
+
+    if !notes.is_empty() {
+        context.states.set_each_note(mirror, notes).await?;
+    }
+    Ok(())
+}
+
+/// Ends the recorded mismatches whose configs an operator has changed since.
+pub(super) async fn review_mismatches(context: &Context) -> Result<(), StepError> {
+    let noted = context.states.model().config_mismatches(&context.mirror);
+    if noted.is_empty() {
         return Ok(());
     }
 
-    let connection = context.destination.any(Lane::Control).await?;
-    let changes = [(Arc::clone(topic), configs.clone())];
-    let altered = alter(&connection, &changes, context.request_timeout).await?;
-    let is_taken = |config: &ConfigChange| altered.taken.iter().any(|(_, taken)| taken == config);
-    configs.retain(|config| !is_taken(config));
+    let keys = noted
+        .values()
+        .flatten()
+        .map(|mismatch| Arc::clone(&mismatch.key))
+        .collect();
+    let topics: Vec<_> = noted.into_keys().collect();
+    let described = final_changes(context)
+        .await?
+        .describe(&topics, &keys)
+        .await?;
 
-    if let Some((_, refusal)) = altered.failed.into_iter().next() {
-        let error = AdminError::Refused {
-            api: "IncrementalAlterConfigs",
-            subject: Arc::clone(topic),
-            refusal,
-        };
-        return Err(refused_configs(error, &context.destination.tools(), topic));
-    }
-
-    if !altered.refused.is_empty() {
-        let current = destination_configs(context, &connection, topic).await?;
-        let exclude = |key: &str| context.excludes(key);
-        *configs = still_to_be_restored(std::mem::take(configs), &effective(&current), exclude);
-        let mut refusals = altered.refused.into_iter();
-        if let Some(refused) = refusals.find(|refused| configs.contains(&refused.change)) {
-            let refusal = refused.refusal;
-            let (key, value) = refused.change;
-            return Err(StepError::refusal(format!(
-                "the destination rejects {}: {refusal}; allow it there, or set a different value \
-                 with {} --add-config {}=VALUE, or add it to mirror.topics.config_exclude",
-                in_words(&key, value.as_deref()),
-                context.destination.tools().topic_configs("--alter", topic),
-                quoted(&key)
-            )));
-        }
-    }
-
-    if !configs.is_empty() {
-        return Err(StepError::Waiting(
-            "the response to IncrementalAlterConfigs does not contain the topic".into(),
-        ));
-    }
-    Ok(())
+    let values = described
+        .into_iter()
+        .map(|(topic, configs)| (topic, effective(&configs)))
+        .collect();
+    Ok(context
+        .states
+        .end_changed_mismatches(&context.mirror, values)
+        .await?)
 }

@@ -15,7 +15,9 @@ use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::size_limit::RaisedLimit;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::ConfigChange;
+use truemirror_domain::topics::restoration::Restoration;
 use truemirror_domain::topics::size_limit::{PartitionSizes, RETENTION_BYTES, is_negligible};
+use truemirror_domain::topics::tiering::Tiering;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::admin::log_sizes::log_sizes;
@@ -26,6 +28,7 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 use super::context::Context;
 use super::describe::destination_defaults;
 use super::step_error::StepError;
+use crate::configs::final_changes::Restorations;
 
 /// The longest wait for a size or an offset. Applications wait for the end of a stop, so a fact
 /// that takes longer stays unknown, and the topic gets more room instead.
@@ -39,6 +42,11 @@ fn restored_limit(record: &TopicValue) -> Option<ConfigChange> {
     configs.find(|(key, _)| &**key == RETENTION_BYTES).cloned()
 }
 
+/// `None` for an unlimited size.
+fn parse_limit(value: &str) -> Option<i64> {
+    value.parse().ok().filter(|limit| *limit >= 0)
+}
+
 /// The limits that these restored configs put in force. Leaves out topics without a limit.
 async fn limits(
     context: &Context,
@@ -50,8 +58,7 @@ async fn limits(
     }
 
     let limits = restored.into_iter().filter_map(|(name, (_, value))| {
-        let limit: i64 = value.or_else(|| default.clone())?.parse().ok()?;
-        (limit >= 0).then_some((name, limit))
+        Some((name, parse_limit(value.as_ref().or(default.as_ref())?)?))
     });
     Ok(limits.collect())
 }
@@ -133,24 +140,31 @@ struct Measured {
     ends: BTreeMap<Arc<str>, OffsetsByPartition>,
 }
 
-/// Raises the `retention.bytes` in the records of stopped topics whose copies need more room than
-/// their originals. Must come before these configs are restored, and only until the records are
-/// stored with `last_round_made`: a raised limit must not be raised again.
+/// Raises the planned `retention.bytes` of those `topics` that need more room than their originals.
 pub(super) async fn keep_room(
     context: &Context,
-    stopped: Vec<(&Arc<str>, &mut TopicValue)>,
+    topics: Vec<Arc<str>>,
+    plans: &mut Restorations,
 ) -> Result<(), StepError> {
-    let values = stopped
-        .iter()
-        .filter_map(|(name, record)| Some((Arc::clone(name), restored_limit(record)?)));
-    let limits = limits(context, values.collect()).await?;
+    let limits = topics.into_iter().filter_map(|name| {
+        let limit = parse_limit(&plans.get(&name)?.intended(RETENTION_BYTES)?)?;
+        Some((name, limit))
+    });
+    let limits: BTreeMap<_, _> = limits.collect();
     if limits.is_empty() {
         return Ok(());
     }
-    let measured = Box::pin(measure(context, limits.keys().cloned().collect())).await?;
+
+    let mut measured = Box::pin(measure(context, limits.keys().cloned().collect())).await?;
+    // Brokers report only local bytes, while retention also counts remote ones. A tiered original
+    // seems smaller than it is, which only adds room.
+    measured.sizes.destination.retain(|partition, _| {
+        let current = plans.get(&partition.topic).map(Restoration::current);
+        current.is_some_and(|configs| !configs.is_empty() && Tiering::of(configs) == Tiering::Off)
+    });
 
     let mut notes = Vec::new();
-    for (name, record) in stopped {
+    for (name, plan) in plans {
         let limit = limits.get(name);
         let Some(raised) = limit.and_then(|limit| raised_limit(context, name, *limit, &measured))
         else {
@@ -163,11 +177,7 @@ pub(super) async fn keep_room(
             "the mirrored topic may be larger than its source, so truemirror is raising \
              retention.bytes; truemirror status shows when the limit can be restored"
         );
-        for (key, value) in &mut record.restored_configs {
-            if &**key == RETENTION_BYTES {
-                *value = Some(raised.raised.to_string().into());
-            }
-        }
+        plan.set(RETENTION_BYTES, raised.raised);
         notes.push((Arc::clone(name), Note::LimitRaised(raised)));
     }
 

@@ -16,6 +16,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
 
 use crate::access::acl_error::AclError;
+use crate::configs::final_changes::PlanError;
 use crate::jobs::RoundError;
 
 /// The `replication_factor` for [`refused`] if the request names none.
@@ -46,6 +47,15 @@ impl StepError {
         match self {
             Self::Unreached(message) | Self::Waiting(message) => message.clone(),
             Self::Refused(reason) => reason_text::encode(reason),
+        }
+    }
+}
+
+impl From<PlanError> for StepError {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::States(error) => error.into(),
+            PlanError::Request(error) => error.into(),
         }
     }
 }

@@ -13,9 +13,10 @@ pub use self::identity::{TopicIdentity, compare_topic_ids};
 pub use self::new_topic::{Creation, Policy, TopicAction, creation, next_step};
 pub use self::refusals::{another_source, belongs_to_its_owner, may_be_mirrored, refused_for};
 pub use self::topic_set::{Hold, RefusedPartitions, TopicEntry, TopicGate, TopicSet};
+pub(crate) use self::values::items;
 pub use self::values::{
     ConfigChange, SourceConfigs, Values, is_copied, max_message_bytes, never_copied,
-    tombstones_kept,
+    timestamp_limits, tombstones_kept,
 };
 
 #[cfg(test)]

@@ -44,6 +44,27 @@ pub fn never_copied(key: &str) -> bool {
         || key == "message.format.version"
 }
 
+/// The timestamp limits of a topic with these effective values, under the keys of all Kafka versions.
+pub fn timestamp_limits(effective: &Values) -> Values {
+    let [before, after, difference] = TIMESTAMP_LIMITS.map(|key| {
+        let value = effective.get(key)?;
+        value.parse::<i64>().ok()
+    });
+
+    // Kafka 3.6 to 3.9 use the old key for each of the new ones that is unlimited.
+    let in_force = |limit: Option<i64>| limit.filter(|ms| *ms != i64::MAX).or(difference).or(limit);
+    // The old key has one limit for both directions. The wider one rejects no further record.
+    let limits = [
+        in_force(before),
+        in_force(after),
+        difference.or_else(|| before.max(after)),
+    ];
+
+    let keys = TIMESTAMP_LIMITS.into_iter().zip(limits);
+    keys.filter_map(|(key, limit)| Some((key.into(), limit?.to_string().into())))
+        .collect()
+}
+
 /// How long a compacted topic with these values keeps its deletions (`delete.retention.ms`). A
 /// reader that needs longer for the log can miss deletions. `None` if the topic is not compacted.
 pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
@@ -60,7 +81,7 @@ pub fn max_message_bytes(effective: &Values) -> Option<i64> {
 }
 
 /// The items of a config that is a list.
-pub(super) fn items(list: &str) -> BTreeSet<&str> {
+pub(crate) fn items(list: &str) -> BTreeSet<&str> {
     let items = list.split(',').map(str::trim);
     items.filter(|item| !item.is_empty()).collect()
 }

@@ -1,0 +1,48 @@
+//! Records the retention of source topics, and ends config mismatches. Must not compare configs.
+
+use std::sync::Arc;
+
+use super::draft::Draft;
+use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::retention::Retention;
+use crate::state_topic::values::TopicValue;
+use crate::topics::desired::Values;
+
+impl Draft<'_> {
+    /// Writes nothing for a topic that has been stopped or removed in the meantime.
+    #[doc(hidden)]
+    pub fn renew_source_retention(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        retention: Retention,
+    ) {
+        if self.topic(mirror, topic).is_some_and(TopicValue::is_held) {
+            self.set_note(mirror, topic, Note::SourceRetention(retention));
+        }
+    }
+
+    /// Ends each mismatch whose config has another `effective` value now: an operator has chosen it.
+    #[doc(hidden)]
+    pub fn end_changed_mismatches(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        effective: &Values,
+    ) {
+        let key = NoteKind::ConfigMismatches.of(mirror, topic);
+        let noted = self.note(&key).and_then(Note::config_mismatches);
+        let mut mismatches = noted.cloned().unwrap_or_default();
+        mismatches.retain(|mismatch| {
+            effective
+                .get(&mismatch.key)
+                .is_none_or(|value| *value == mismatch.effective)
+        });
+
+        if mismatches.is_empty() {
+            self.remove_note(key);
+        } else {
+            self.set_note(mirror, topic, Note::ConfigMismatches(mismatches));
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The configs by which brokers delete the records of a topic, and which of two topics deletes more.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const POLICY: &str = "cleanup.policy";
+
+pub const RETENTION_MS: &str = "retention.ms";
+
+/// The limits that apply while `cleanup.policy` includes `delete`.
+pub const RETENTION_LIMITS: [&str; 2] = ["retention.bytes", RETENTION_MS];
+
+/// How long records are safe from the log cleaner.
+const COMPACTION_DELAYS: [&str; 2] = ["delete.retention.ms", "min.compaction.lag.ms"];
+
+/// The effective values of [`Retention::keys`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Retention(pub BTreeMap<Arc<str>, Arc<str>>);
+
+impl Retention {
+    pub fn keys() -> impl Iterator<Item = &'static str> {
+        [POLICY]
+            .into_iter()
+            .chain(RETENTION_LIMITS)
+            .chain(COMPACTION_DELAYS)
+    }
+
+    pub fn of(effective: &BTreeMap<Arc<str>, Arc<str>>) -> Self {
+        let values = Self::keys().filter_map(|key| effective.get_key_value(key));
+        Self(
+            values
+                .map(|(key, value)| (Arc::clone(key), Arc::clone(value)))
+                .collect(),
+        )
+    }
+
+    pub fn get(&self, key: &str) -> Option<Arc<str>> {
+        self.0.get(key).cloned()
+    }
+
+    /// The configs because of which this topic deletes records that `source` keeps.
+    pub fn shorter_than(&self, source: &Self) -> Vec<&'static str> {
+        let mut keys = Vec::new();
+        let is_lower = |key: &&str| {
+            let both = self.number(key).zip(source.number(key));
+            both.is_some_and(|(own, of_source)| own < of_source)
+        };
+
+        for (policy, limits) in [("delete", RETENTION_LIMITS), ("compact", COMPACTION_DELAYS)] {
+            match (self.has_policy(policy), source.has_policy(policy)) {
+                (Some(true), Some(false)) => {
+                    let is_unlimited = limits.iter().all(|key| self.number(key) == Some(u64::MAX));
+                    keys.extend((!is_unlimited).then_some(POLICY));
+                }
+                (Some(false), _) => {}
+                _ => keys.extend(limits.into_iter().filter(is_lower)),
+            }
+        }
+        keys
+    }
+
+    fn has_policy(&self, policy: &str) -> Option<bool> {
+        let mut policies = self.0.get(POLICY)?.split(',');
+        Some(policies.any(|item| item.trim() == policy))
+    }
+
+    /// A negative value means "unlimited", and is the highest number here.
+    fn number(&self, key: &str) -> Option<u64> {
+        let value: i64 = self.0.get(key)?.parse().ok()?;
+        Some(value.try_into().unwrap_or(u64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values are in the order of the keys.
+    fn retention(values: &str) -> Retention {
+        let pairs = Retention::keys().zip(values.split(' '));
+        Retention(
+            pairs
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn only_the_limits_of_a_policy_in_force_delete_records() {
+        for (destination, source, shorter) in [
+            ("delete -1 7 1 0", "delete -1 7 9 9", ""),
+            ("delete -1 -1 1 0", "delete 5 7 1 0", ""),
+            ("delete -1 1 1 0", "delete -1 7 1 0", "retention.ms"),
+            (
+                "delete 5 7 1 0",
+                "delete -1 -1 1 0",
+                "retention.bytes retention.ms",
+            ),
+            ("compact 1 1 1 0", "compact -1 7 1 0", ""),
+            (
+                "compact -1 7 1 0",
+                "compact -1 7 1 9",
+                "min.compaction.lag.ms",
+            ),
+            ("compact -1 7 1 0", "delete -1 7 1 0", "cleanup.policy"),
+            (
+                "compact,delete -1 7 1 0",
+                "compact -1 7 1 0",
+                "cleanup.policy",
+            ),
+            ("compact,delete -1 -1 1 0", "compact -1 7 1 0", ""),
+        ] {
+            let keys = retention(destination).shorter_than(&retention(source));
+            assert_eq!(keys.join(" "), shorter, "{destination} against {source}");
+        }
+    }
+}

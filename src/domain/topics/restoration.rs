@@ -1,0 +1,331 @@
+//! Plans the config changes that end the mirroring of a topic, and compares their result with the
+//! source's effective values. Must not read or change configs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::cleaning::POLICY;
+use super::desired::{ConfigChange, Values, items};
+use crate::state_topic::config_mismatch::ConfigMismatch;
+use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
+
+/// Versions up to 0.5.0 took a default retention that the brokers did not report for seven days.
+const ASSUMED_RETENTION_MS: i64 = 604_800_000;
+
+/// By config: why the destination does not have its value.
+pub type Rejections = BTreeMap<Arc<str>, Arc<str>>;
+
+/// What the state topic has about the configs of a mirrored topic.
+#[derive(Clone, Debug)]
+pub struct RecordedConfigs {
+    pub restored: Vec<ConfigChange>,
+    /// Versions up to 0.5.0 do not record it.
+    pub source_retention: Option<Retention>,
+}
+
+/// The configs of a destination topic that still has its overrides.
+#[derive(Clone, Debug, Default)]
+pub struct DestinationConfigs {
+    pub effective: Values,
+    /// The broker defaults, as far as they are known.
+    pub defaults: Values,
+    /// False if the default retention is set in hours or minutes.
+    pub has_retention_synonym: bool,
+}
+
+/// The final config changes of one topic.
+#[derive(Clone, Debug)]
+pub struct Restoration {
+    changes: BTreeMap<Arc<str>, Option<Arc<str>>>,
+    source: Retention,
+    destination: DestinationConfigs,
+    /// The retention configs that `mirror.topics.config_exclude` leaves to the destination.
+    excluded: BTreeSet<&'static str>,
+}
+
+impl Restoration {
+    pub fn plan(
+        recorded: RecordedConfigs,
+        destination: DestinationConfigs,
+        is_excluded: impl Fn(&str) -> bool,
+    ) -> Self {
+        let mut plan = Self {
+            changes: recorded.restored.into_iter().collect(),
+            source: Retention::default(),
+            destination,
+            excluded: Retention::keys().filter(|key| is_excluded(key)).collect(),
+        };
+        plan.source = recorded
+            .source_retention
+            .unwrap_or_else(|| plan.retention_by_older_record());
+
+        let shorter = Retention::of(&plan.outcome(&Rejections::new())).shorter_than(&plan.source);
+        for key in Retention::keys().filter(|key| !is_excluded(key)) {
+            let needs_source_value = match plan.changes.get(key) {
+                // An older version can have renewed the record, and not the source's retention.
+                Some(Some(value)) => {
+                    plan.source.0.insert(key.into(), Arc::clone(value));
+                    false
+                }
+                // The default can have changed since it was compared.
+                Some(None) => plan.destination.defaults.get(key) != plan.source.0.get(key),
+                None => shorter.contains(&key),
+            };
+            if needs_source_value {
+                plan.changes.insert(key.into(), plan.source.get(key));
+            }
+        }
+        plan
+    }
+
+    /// Up to 0.5.0, a `retention.ms` without a value meant that the source's was equal either to the
+    /// destination's default or to the assumed one. The longer of the two loses no record.
+    fn retention_by_older_record(&self) -> Retention {
+        let mut values = self.outcome(&Rejections::new());
+
+        let may_be_assumed = self.changes.get(RETENTION_MS) == Some(&None)
+            && !self.destination.has_retention_synonym
+            && !self.excluded.contains(RETENTION_MS);
+        let default = values
+            .get(RETENTION_MS)
+            .and_then(|ms| ms.parse::<i64>().ok());
+        if may_be_assumed && default.is_none_or(|ms| (0..ASSUMED_RETENTION_MS).contains(&ms)) {
+            values.insert(RETENTION_MS.into(), ASSUMED_RETENTION_MS.to_string().into());
+        }
+        Retention::of(&values)
+    }
+
+    pub fn changes(&self) -> Vec<ConfigChange> {
+        self.changes.clone().into_iter().collect()
+    }
+
+    /// The effective values before the changes.
+    pub const fn current(&self) -> &Values {
+        &self.destination.effective
+    }
+
+    /// The effective value of a config after its change; `None` without a change, or if that value is
+    /// an unknown default.
+    pub fn intended(&self, key: &str) -> Option<Arc<str>> {
+        let value = self.changes.get(key)?.as_ref();
+        value
+            .or_else(|| self.destination.defaults.get(key))
+            .cloned()
+    }
+
+    pub fn set(&mut self, key: &str, value: i64) {
+        self.changes
+            .insert(key.into(), Some(value.to_string().into()));
+    }
+
+    /// The expected effective values if the destination accepts all other changes.
+    pub fn outcome(&self, rejections: &Rejections) -> Values {
+        let mut values = self.destination.effective.clone();
+        for key in self
+            .changes
+            .keys()
+            .filter(|key| !rejections.contains_key(*key))
+        {
+            match self.intended(key) {
+                Some(value) => values.insert(Arc::clone(key), value),
+                None => values.remove(key),
+            };
+        }
+        values
+    }
+
+    /// The limits that must stay unlimited after these rejections. A compacted topic is mirrored with
+    /// `compact,delete`, and under that policy they would delete its oldest keys.
+    pub fn withheld_limits(&self, rejections: &Rejections) -> Rejections {
+        let policies = self.intended(POLICY).zip(self.current().get(POLICY));
+        let has_policy = policies.is_some_and(|(intended, current)| is_same(&intended, current));
+        if has_policy || !rejections.contains_key(POLICY) {
+            return Rejections::new();
+        }
+
+        let cause = "it stays unlimited until cleanup.policy is restored";
+        RETENTION_LIMITS
+            .map(|key| (key.into(), cause.into()))
+            .into()
+    }
+
+    /// The first rejection that would make the destination delete records that the source keeps.
+    pub fn harmful_rejection(&self, rejections: &Rejections) -> Option<ConfigMismatch> {
+        let mut mismatches = self
+            .mismatches(&self.outcome(rejections), rejections)
+            .into_iter();
+        mismatches.find(|mismatch| mismatch.deletes_more && rejections.contains_key(&mismatch.key))
+    }
+
+    /// True if the `effective` values show all changes that the destination has accepted.
+    pub fn is_applied(&self, effective: &Values, rejections: &Rejections) -> bool {
+        let mut accepted = self
+            .changes
+            .keys()
+            .filter(|key| !rejections.contains_key(*key));
+        accepted.all(|key| {
+            let both = self.intended(key).zip(effective.get(key));
+            both.is_none_or(|(intended, actual)| is_same(&intended, actual))
+        })
+    }
+
+    /// The `effective` values that are not the intended ones, or that delete more than the source's.
+    pub fn mismatches(&self, effective: &Values, rejections: &Rejections) -> Vec<ConfigMismatch> {
+        let shorter = Retention::of(effective).shorter_than(&self.source);
+
+        let mismatches = effective.iter().filter_map(|(key, actual)| {
+            let deletes_more = shorter.contains(&&**key);
+            let intended = if deletes_more {
+                self.source.get(key)?
+            } else {
+                self.intended(key)?
+            };
+            (!is_same(&intended, actual)).then(|| ConfigMismatch {
+                key: Arc::clone(key),
+                intended,
+                effective: Arc::clone(actual),
+                cause: self.cause_of_mismatch(key, rejections),
+                deletes_more,
+            })
+        });
+        mismatches.collect()
+    }
+
+    fn cause_of_mismatch(&self, key: &str, rejections: &Rejections) -> Arc<str> {
+        match rejections.get(key) {
+            Some(cause) => Arc::clone(cause),
+            None if self.excluded.contains(key) => {
+                "mirror.topics.config_exclude excludes it".into()
+            }
+            None => "the cluster has accepted the change, but reports this value".into(),
+        }
+    }
+}
+
+/// The order of the items in a list does not matter.
+fn is_same(one: &str, other: &str) -> bool {
+    items(one) == items(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: &str = "86400000";
+    const WEEK: &str = "604800000";
+
+    fn values(policy: &str, retention_ms: &str) -> Values {
+        let pairs = [
+            (POLICY, policy),
+            (RETENTION_MS, retention_ms),
+            ("retention.bytes", "-1"),
+        ];
+        pairs.map(|(key, value)| (key.into(), value.into())).into()
+    }
+
+    /// The record says that all configs go back to the defaults.
+    fn plan(
+        source: Option<Values>,
+        destination: DestinationConfigs,
+        excluded: &str,
+    ) -> Restoration {
+        let recorded = RecordedConfigs {
+            restored: destination
+                .effective
+                .keys()
+                .map(|key| (Arc::clone(key), None))
+                .collect(),
+            source_retention: source.map(Retention),
+        };
+        Restoration::plan(recorded, destination, |key| key == excluded)
+    }
+
+    fn mirrored(policy: &str, default_retention: &str) -> DestinationConfigs {
+        DestinationConfigs {
+            effective: values(policy, "-1"),
+            defaults: values("delete", default_retention),
+            has_retention_synonym: false,
+        }
+    }
+
+    #[test]
+    fn the_retention_of_the_source_is_set_unless_the_default_is_known_to_be_equal() {
+        let unknown = DestinationConfigs {
+            defaults: Values::new(),
+            ..mirrored("delete", WEEK)
+        };
+        for (destination, set) in [
+            (mirrored("delete", WEEK), None),
+            (mirrored("delete", DAY), Some(WEEK)),
+            (mirrored("delete", "-1"), Some(WEEK)),
+            (unknown, Some(WEEK)),
+        ] {
+            let plan = plan(Some(values("delete", WEEK)), destination, "");
+            assert_eq!(plan.changes[RETENTION_MS].as_deref(), set, "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn a_default_that_an_older_version_has_assumed_is_corrected_without_the_source() {
+        let compared = DestinationConfigs {
+            has_retention_synonym: true,
+            ..mirrored("delete", DAY)
+        };
+        for (destination, set) in [
+            (mirrored("delete", DAY), Some(WEEK)),
+            (mirrored("delete", WEEK), None),
+            (mirrored("delete", "-1"), None),
+            (compared, None),
+        ] {
+            let plan = plan(None, destination, "");
+            assert_eq!(plan.changes[RETENTION_MS].as_deref(), set, "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn a_rejected_policy_matters_only_if_the_topic_has_another_one() {
+        let rejections = Rejections::from([(POLICY.into(), "no".into())]);
+        for (source, held, is_withheld, is_harmful) in [
+            (values("compact", WEEK), "compact,delete", true, true),
+            (values("compact", "-1"), "compact,delete", true, false),
+            (
+                values("delete,compact", WEEK),
+                "compact,delete",
+                false,
+                false,
+            ),
+            (values("delete", WEEK), "delete", false, false),
+        ] {
+            let plan = plan(Some(source), mirrored(held, WEEK), "");
+            assert_eq!(
+                !plan.withheld_limits(&rejections).is_empty(),
+                is_withheld,
+                "{plan:?}"
+            );
+            assert_eq!(
+                plan.harmful_rejection(&rejections).is_some(),
+                is_harmful,
+                "{plan:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_shorter_retention_is_reported_whatever_its_cause() {
+        for (excluded, is_applied) in [(RETENTION_MS, true), ("", false)] {
+            let plan = plan(
+                Some(values("delete", WEEK)),
+                mirrored("delete", DAY),
+                excluded,
+            );
+            let read_back = values("delete", DAY);
+
+            let [mismatch] = plan
+                .mismatches(&read_back, &Rejections::new())
+                .try_into()
+                .unwrap();
+            assert_eq!((&*mismatch.intended, mismatch.deletes_more), (WEEK, true));
+            assert_eq!(plan.is_applied(&read_back, &Rejections::new()), is_applied);
+        }
+    }
+}

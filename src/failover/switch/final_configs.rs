@@ -1,0 +1,153 @@
+//! Tries the last step of a switch first: sends its final config changes with `validate_only`. Must
+//! not change a config.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::switch::Event;
+use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::topics::cleaning::POLICY;
+use truemirror_kafka::cluster::Lane;
+use truemirror_sync::configs::final_changes::FinalChanges;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::context::Switcher;
+
+/// The time limit of a validation with all of its retries, for each thousand topics.
+const TIME_LIMIT: Duration = Duration::from_secs(15);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The topics with a warning of their own. `status` shows all.
+const NAMED_TOPICS: usize = 5;
+
+impl Switcher {
+    /// Aborts the switch if the destination does not respond, or if it would delete records that the
+    /// source keeps.
+    pub(super) async fn validate_final_configs(
+        &self,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+    ) -> Result<(), Event> {
+        let mut last_error = "no response".to_owned();
+        let attempts = async {
+            loop {
+                match self.find_config_blocker(topics).await {
+                    Ok(blocker) => return blocker,
+                    Err(error) => last_error = chain(&*error).to_string(),
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+
+        // This limit ends before that of the switch, so that the operator learns the cause.
+        let thousands = u32::try_from(topics.len() / 1_000 + 1).unwrap_or(u32::MAX);
+        let limit = TIME_LIMIT
+            .saturating_mul(thousands)
+            .min(options.timeout.mul_f64(0.75));
+        let outcome = timeout(limit, Box::pin(attempts)).await;
+
+        let blocker = outcome.unwrap_or_else(|_| {
+            Some(format!(
+                "{} has not validated the final topic configs within {limit:.0?} ({last_error}); \
+                 check that its controller is available, and run the switch again",
+                self.destination_name()
+            ))
+        });
+        blocker.map_or(Ok(()), |reason| Err(Event::Obstacle(reason)))
+    }
+
+    /// An error is worth another attempt.
+    async fn find_config_blocker(
+        &self,
+        topics: &[Arc<str>],
+    ) -> Result<Option<String>, Box<dyn Error + Send + Sync>> {
+        let context = self.context();
+        let requests = FinalChanges {
+            connection: context.destination.any(Lane::Control).await?,
+            timeout: context.request_timeout,
+        };
+        let exclude = &self.configs.exclude;
+        let plans = requests
+            .plan(&context.states, &context.mirror, topics.to_vec(), exclude)
+            .await?;
+
+        for (topic, outcome) in requests.validate(&plans).await? {
+            let rejections = match outcome {
+                Ok(rejections) => rejections,
+                // The switch is about to create this topic, and validates it again afterwards.
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                    continue;
+                }
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    return Ok(Some(self.missing_permission(&topic)));
+                }
+                Err(error) => return Err(error.into()),
+            };
+            if let Some(mismatch) = plans
+                .get(&topic)
+                .and_then(|plan| plan.harmful_rejection(&rejections))
+            {
+                return Ok(Some(self.harmful_rejection(&topic, &mismatch)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn missing_permission(&self, topic: &str) -> String {
+        let tools = self.context().destination.tools();
+        format!(
+            "truemirror is not authorized to restore the configs of {topic} on {}; {}",
+            self.destination_name(),
+            tools.remedy(&["AlterConfigs"], &["--topic", topic])
+        )
+    }
+
+    fn harmful_rejection(&self, topic: &str, mismatch: &ConfigMismatch) -> String {
+        let source = self.source_name();
+        let destination = self.destination_name();
+        let alter = self
+            .context()
+            .source
+            .tools()
+            .topic_configs("--alter", topic);
+
+        let is_only_compacted = &*mismatch.key == POLICY && &*mismatch.intended == "compact";
+        let alternative = if is_only_compacted {
+            format!(
+                "turn off the retention limits on {source}, where the compacted topic does not use \
+                 them: {alter} --add-config retention.ms=-1,retention.bytes=-1"
+            )
+        } else {
+            format!(
+                "set a value on {source} that {destination} accepts: {alter} --add-config {}=VALUE",
+                mismatch.key
+            )
+        };
+        format!(
+            "{topic} would have {mismatch}, so {destination} would delete records that {source} \
+             keeps. Allow the change on {destination}, or {alternative}"
+        )
+    }
+
+    /// The warnings about these sorted topics, if their stop has not restored all of their configs.
+    pub(super) fn config_warnings(&self, topics: &[Arc<str>]) -> Vec<String> {
+        let context = self.context();
+        let mut by_topic = context.states.model().config_mismatches(&context.mirror);
+        by_topic.retain(|topic, _| topics.binary_search(topic).is_ok());
+
+        let warnings = by_topic.iter().take(NAMED_TOPICS).map(|(topic, mismatches)| {
+            let configs = Vec::from_iter(mismatches.iter().map(ToString::to_string)).join(", ");
+            format!(
+                "{topic} on {} has {configs}; truemirror status shows all such topics and how to \
+                 correct them",
+                self.destination_name()
+            )
+        });
+        warnings.collect()
+    }
+}

@@ -1,0 +1,37 @@
+//! Finds the broker defaults of the destination. Must not create a topic.
+
+use std::slice::from_ref;
+use std::sync::Arc;
+
+use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, describe_configs};
+
+use super::MirrorClusters;
+
+/// The configs from which `run` takes the defaults: those of the state topic. Before the first start,
+/// a validation of its creation reveals them.
+pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
+    let destination = clusters.destination;
+    let name: Arc<str> = clusters.config.state.topic.as_str().into();
+    let connection = destination.controller().await.ok()?;
+
+    if destination.listing.topics.contains_key(&name) {
+        let described =
+            describe_configs(&connection, from_ref(&name), destination.time_limit).await;
+        let (_, configs) = described.ok()?.pop()?;
+        return configs.ok();
+    }
+
+    let without_overrides = NewTopic {
+        name,
+        partitions: 1,
+        replication_factor: -1,
+        configs: Vec::new(),
+    };
+    let creatable = creatable_topic(&connection, &without_overrides, destination.time_limit).await;
+    let values = creatable.ok()?.configs.into_iter();
+    Some(
+        values
+            .map(|(key, value)| (key, ConfigEntry::inherited(value)))
+            .collect(),
+    )
+}

@@ -1,0 +1,293 @@
+//! Sends the config changes that end the mirroring of topics: for validation before a switch, and for
+//! real after a stop. Must not choose them: `domain::topics::restoration` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::{Handle, Unavailable};
+use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
+use truemirror_domain::topics::desired::ConfigChange;
+use truemirror_domain::topics::restoration::{DestinationConfigs, Rejections, Restoration};
+use truemirror_domain::topics::tiering::Tiering;
+use truemirror_kafka::admin::{
+    AdminError, AlterMode, Configs, Refusal, describe_some_configs, effective, send_topic_configs,
+    with_defaults_of,
+};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::network::connection::{Connection, RequestError};
+
+use super::alter::{TOPICS_AT_ONCE, alter};
+use super::defaults::broker_defaults;
+use crate::jobs::polls::Polls;
+
+const ALTER_API: &str = "IncrementalAlterConfigs";
+
+/// How long a broker may take to report a change that the controller has accepted.
+const PROPAGATION_TIME: Duration = Duration::from_secs(5);
+
+/// Applications wait for the end of a stop, so the first pauses are short.
+const READ_BACK_PAUSES: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    cap: Duration::from_millis(200),
+};
+
+/// The most characters of a broker's error message that the state topic stores.
+const CAUSE_CHARS: usize = 300;
+
+pub type Restorations = BTreeMap<Arc<str>, Restoration>;
+
+/// By topic: the rejected values, or an error that is not about a value.
+pub type Outcomes = BTreeMap<Arc<str>, Result<Rejections, AdminError>>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error(transparent)]
+    States(#[from] Unavailable),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// The requests to one broker of the destination.
+#[derive(Debug)]
+pub struct FinalChanges {
+    pub connection: Connection,
+    pub timeout: Duration,
+}
+
+impl FinalChanges {
+    /// Plans the changes of those `topics` that have config overrides. Only the mirror's coordinator
+    /// can do this.
+    #[truemirror_host::boxed]
+    pub async fn plan(
+        &self,
+        states: &Handle,
+        mirror: &Arc<str>,
+        topics: Vec<Arc<str>>,
+        exclude: &NamePatterns,
+    ) -> Result<Restorations, PlanError> {
+        let recorded = states.recorded_configs(mirror, topics).await?;
+        let names: Vec<_> = recorded.keys().cloned().collect();
+        let restored = recorded.values().flat_map(|configs| &configs.restored);
+        let keys = restored.map(|(key, _)| Arc::clone(key)).collect();
+
+        let (mut described, defaults) = tokio::try_join!(
+            self.describe(&names, &keys),
+            broker_defaults(&self.connection, states, self.timeout)
+        )?;
+
+        let plans = recorded.into_iter().map(|(topic, recorded)| {
+            let configs = described.remove(&topic).unwrap_or_default();
+            let destination = destination_configs(configs, &defaults);
+            (
+                topic,
+                Restoration::plan(recorded, destination, |key| exclude.matches(key)),
+            )
+        });
+        Ok(plans.collect())
+    }
+
+    /// Finds out which changes the destination would reject. Changes nothing.
+    #[truemirror_host::boxed]
+    pub async fn validate(&self, plans: &Restorations) -> Result<Outcomes, RequestError> {
+        let changes = plans
+            .iter()
+            .map(|(topic, plan)| (Arc::clone(topic), plan.changes()));
+        let mut outcomes = Outcomes::new();
+        self.send_each(changes.collect(), AlterMode::ValidateOnly, &mut outcomes)
+            .await?;
+        Ok(outcomes)
+    }
+
+    /// Makes all changes of a topic at once. After a rejection it makes them one by one, and the
+    /// retention limits last, because they depend on `cleanup.policy`.
+    pub(crate) async fn apply(&self, plans: &Restorations) -> Result<Outcomes, RequestError> {
+        let mut outcomes = self.apply_at_once(plans).await?;
+        let remaining: Vec<_> = plans
+            .iter()
+            .filter(|(topic, _)| !outcomes.contains_key(*topic))
+            .collect();
+        let is_limit = |key: &str| RETENTION_LIMITS.contains(&key);
+
+        let mut others = Vec::new();
+        for (topic, plan) in &remaining {
+            let mut changes = plan.changes();
+            changes.retain(|(key, _)| !is_limit(key));
+            others.push((Arc::clone(topic), changes));
+        }
+        self.send_each(others, AlterMode::Apply, &mut outcomes)
+            .await?;
+
+        let mut limits = Vec::new();
+        for (topic, plan) in remaining {
+            if let Some(Ok(rejections)) = outcomes.get_mut(topic) {
+                rejections.extend(plan.withheld_limits(rejections));
+                let mut changes = plan.changes();
+                changes.retain(|(key, _)| is_limit(key) && !rejections.contains_key(key));
+                limits.push((Arc::clone(topic), changes));
+            }
+        }
+        self.send_each(limits, AlterMode::Apply, &mut outcomes)
+            .await?;
+        Ok(outcomes)
+    }
+
+    /// Has an outcome only for the topics whose changes were all accepted.
+    async fn apply_at_once(&self, plans: &Restorations) -> Result<Outcomes, RequestError> {
+        let changes: Vec<_> = plans
+            .iter()
+            .map(|(topic, plan)| (topic, plan.changes()))
+            .collect();
+
+        let mut outcomes = Outcomes::new();
+        for topics in changes.chunks(TOPICS_AT_ONCE) {
+            let request = topics
+                .iter()
+                .map(|(topic, changes)| (*topic, &**changes))
+                .collect();
+            let responses =
+                send_topic_configs(&self.connection, request, AlterMode::Apply, self.timeout)
+                    .await?;
+            let accepted = responses
+                .into_iter()
+                .filter(|(_, response)| response.is_ok());
+            outcomes.extend(accepted.map(|(topic, _)| (topic, Ok(Rejections::new()))));
+        }
+        Ok(outcomes)
+    }
+
+    /// Adds the result of each single change to `outcomes`.
+    async fn send_each(
+        &self,
+        changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
+        mode: AlterMode,
+        outcomes: &mut Outcomes,
+    ) -> Result<(), RequestError> {
+        let altered = alter(&self.connection, &changes, mode, self.timeout).await?;
+        let mut answered: BTreeSet<_> = altered.taken.into_iter().collect();
+
+        for (topic, _) in &changes {
+            outcomes
+                .entry(Arc::clone(topic))
+                .or_insert(Ok(Rejections::new()));
+        }
+        for refused in altered.refused {
+            if let Some(Ok(rejections)) = outcomes.get_mut(&refused.topic) {
+                rejections.insert(Arc::clone(&refused.change.0), cause_of(&refused.refusal));
+            }
+            answered.insert((refused.topic, refused.change));
+        }
+
+        for (topic, changes) in changes {
+            if changes
+                .into_iter()
+                .any(|change| !answered.contains(&(Arc::clone(&topic), change)))
+            {
+                let subject = Arc::clone(&topic);
+                outcomes.insert(
+                    topic,
+                    Err(AdminError::LeftOut {
+                        api: ALTER_API,
+                        subject,
+                    }),
+                );
+            }
+        }
+        for (topic, refusal) in altered.failed {
+            let subject = Arc::clone(&topic);
+            outcomes.insert(
+                topic,
+                Err(AdminError::Refused {
+                    api: ALTER_API,
+                    subject,
+                    refusal,
+                }),
+            );
+        }
+        Ok(())
+    }
+
+    /// Reads the effective values of the changed topics, and compares them with the intended ones.
+    /// Leaves out a topic that the broker does not describe.
+    pub(crate) async fn read_back(
+        &self,
+        plans: &Restorations,
+        outcomes: &Outcomes,
+    ) -> Result<BTreeMap<Arc<str>, Vec<ConfigMismatch>>, RequestError> {
+        let keys = plans
+            .values()
+            .flat_map(Restoration::changes)
+            .map(|(key, _)| key)
+            .collect();
+        let mut unconfirmed: BTreeMap<_, _> = outcomes
+            .iter()
+            .filter_map(|(topic, outcome)| {
+                Some((
+                    Arc::clone(topic),
+                    (plans.get(topic)?, outcome.as_ref().ok()?),
+                ))
+            })
+            .collect();
+
+        let mut mismatches = BTreeMap::new();
+        let mut polls = Polls::new(READ_BACK_PAUSES, PROPAGATION_TIME);
+        loop {
+            let names: Vec<_> = unconfirmed.keys().cloned().collect();
+            let described = self.describe(&names, &keys).await?;
+            unconfirmed.retain(|topic, (plan, rejections)| {
+                let Some(values) = described.get(topic).map(effective) else {
+                    return true;
+                };
+                mismatches.insert(Arc::clone(topic), plan.mismatches(&values, rejections));
+                !plan.is_applied(&values, rejections)
+            });
+
+            if unconfirmed.is_empty() || !polls.next().await {
+                return Ok(mismatches);
+            }
+        }
+    }
+
+    /// Reads these `keys`, and the configs of retention and tiering. Leaves out topics with an error.
+    pub(crate) async fn describe(
+        &self,
+        topics: &[Arc<str>],
+        keys: &BTreeSet<Arc<str>>,
+    ) -> Result<BTreeMap<Arc<str>, Configs>, RequestError> {
+        let mut all_keys: BTreeSet<&str> = Retention::keys().chain(Tiering::KEYS).collect();
+        all_keys.extend(keys.iter().map(|key| &**key));
+        let all_keys = Vec::from_iter(all_keys);
+
+        let mut described = BTreeMap::new();
+        for names in topics.chunks(TOPICS_AT_ONCE) {
+            let results =
+                describe_some_configs(&self.connection, names, &all_keys, self.timeout).await?;
+            described.extend(
+                results
+                    .into_iter()
+                    .filter_map(|(topic, configs)| Some((topic, configs.ok()?))),
+            );
+        }
+        Ok(described)
+    }
+}
+
+fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {
+    DestinationConfigs {
+        effective: effective(&configs),
+        has_retention_synonym: configs
+            .get(RETENTION_MS)
+            .is_some_and(|entry| entry.default.is_some()),
+        defaults: with_defaults_of(of_state_topic, configs)
+            .into_iter()
+            .filter_map(|(key, entry)| Some((key, entry.default?)))
+            .collect(),
+    }
+}
+
+fn cause_of(refusal: &Refusal) -> Arc<str> {
+    let cause = format!("rejected with {refusal}");
+    String::from_iter(cause.chars().take(CAUSE_CHARS)).into()
+}
