@@ -127,8 +127,8 @@ pub mod oauth {
 
 pub mod offsets {
     pub use truemirror_kafka::offsets::{
-        ListedOffset, OffsetKind, PartitionError, PerPartition, delete_records, describe_producers,
-        list_offsets,
+        ListedOffset, OffsetKind, PartitionError, PerPartition,
+        delete_records_unchecked as delete_records, describe_producers, list_offsets,
     };
 
     pub use crate::legacy::renamed::PartitionFault;

@@ -29,6 +29,13 @@ pub enum Destruction {
         /// See [`kept_below`].
         kept_below: i64,
     },
+    /// DeleteRecords removes the records of a copy below `new_start`.
+    Trim {
+        new_start: i64,
+        /// The mirror has compared or written all offsets below this one. The comparison counts the
+        /// records that only this cluster has as a repair does, and fails if there is one.
+        checked_end: i64,
+    },
     /// A topic gets a `retention.bytes`, or an operator is told to set it.
     SizeLimit {
         limit: i64,
@@ -80,6 +87,10 @@ impl Destruction {
                 source_start,
                 kept_below,
             } => source_start > kept_below,
+            Self::Trim {
+                new_start,
+                checked_end,
+            } => new_start <= checked_end,
             Self::SizeLimit { limit, needed } => limit >= needed,
             Self::AdvisedDeletion { own_records } => matches!(own_records, Some(0)),
         };
@@ -152,6 +163,17 @@ mod tests {
                 kept_below: kept_below(active_from, copy),
             };
             assert_eq!(trim.clearance().is_some(), follows, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_trim_removes_no_offset_that_a_client_may_have_written() {
+        for (new_start, is_cleared) in [(19, true), (20, true), (21, false)] {
+            let trim = Destruction::Trim {
+                new_start,
+                checked_end: 20,
+            };
+            assert_eq!(trim.clearance().is_some(), is_cleared, "{new_start}");
         }
     }
 

@@ -9,6 +9,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::{error, info};
 use truemirror_domain::fill::{FillStage, Method};
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::partition::{Beginning, Cause, Event, Prefix, Trim};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
@@ -43,6 +44,7 @@ struct Removal {
     permit: Permit,
     partition: TopicPartition,
     start: i64,
+    clearance: Clearance,
 }
 
 /// Both logs agree up to the machine's cursor, but the source's log may begin above it.
@@ -133,7 +135,7 @@ pub(crate) fn trim(
     let mut removals: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
     partitions.each(keys, |partition| {
         if let Some(broker) = partition.destination().broker()
-            && let Some(target) = partition.trim_target(cx)
+            && let Some((target, clearance)) = partition.trim_target(cx)
             && let Some(start) = partition.raise_start(target)
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
@@ -142,6 +144,7 @@ pub(crate) fn trim(
                 permit: partition.permit(cx),
                 partition: partition.name().clone(),
                 start,
+                clearance,
             });
         }
     });
@@ -179,12 +182,12 @@ async fn send_removals(
         .partition(|removal| removal.permit.covers(&removal.partition));
     let starts: Vec<_> = sent
         .iter()
-        .map(|removal| (removal.partition.clone(), removal.start))
+        .map(|removal| (removal.partition.clone(), removal.start, removal.clearance))
         .collect();
 
     let responses = match connection {
         Ok(connection) if !starts.is_empty() => {
-            delete_records(&connection, &starts, timeout).await.ok()
+            delete_records(&connection, starts, timeout).await.ok()
         }
         _ => None,
     };

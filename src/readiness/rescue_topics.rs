@@ -34,9 +34,18 @@ struct RescueTopic {
 /// The rescue topics on one cluster.
 #[derive(Default)]
 pub(crate) struct RescueTopics {
-    /// Their records are replayed, or an operator has dismissed them.
-    pub(crate) settled: Vec<Arc<str>>,
-    pub(crate) waiting: Vec<Arc<str>>,
+    /// By name: the records that are neither replayed nor dismissed; `None` if that is unknown.
+    pub(crate) needed_records: BTreeMap<Arc<str>, Option<u64>>,
+}
+
+impl RescueTopics {
+    pub(crate) fn waiting(&self) -> Vec<Arc<str>> {
+        let waiting = self
+            .needed_records
+            .iter()
+            .filter(|(_, records)| **records != Some(0));
+        waiting.map(|(name, _)| Arc::clone(name)).collect()
+    }
 }
 
 /// True while a repair saves records in this rescue topic. A replay must wait for its end.
@@ -179,15 +188,25 @@ impl MirrorView<'_> {
         }
 
         let (ends, journal) = tokio::join!(cluster.high_watermarks(&names), self.replays());
-        let (settled, waiting) = names.into_iter().partition(|name| {
-            let topic_id = cluster.topic_id(name).unwrap_or_default();
-            ends.get(name)
-                .is_some_and(|ends| journal.is_complete(name, topic_id, sum_of_ends(ends)))
-                || self
-                    .states_on(side)
-                    .is_some_and(|states| states.is_acknowledged(name))
+        let needed_records = names.into_iter().map(|name| {
+            let topic_id = cluster.topic_id(&name).unwrap_or_default();
+            let records = ends.get(&name).map(sum_of_ends);
+            let is_replayed =
+                records.is_some_and(|count| journal.is_complete(&name, topic_id, count));
+            let is_dismissed = self
+                .states_on(side)
+                .is_some_and(|states| states.is_acknowledged(&name));
+
+            let needed = if is_replayed || is_dismissed {
+                Some(0)
+            } else {
+                records
+            };
+            (name, needed.and_then(|count| count.try_into().ok()))
         });
-        RescueTopics { settled, waiting }
+        RescueTopics {
+            needed_records: needed_records.collect(),
+        }
     }
 
     /// The journals of both clusters. If one cannot be read, the tasks of its replays stay.

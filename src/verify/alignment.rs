@@ -431,11 +431,12 @@ impl Request {
         let source_start = ends.source_log_start_offset;
         let start = ends.destination_log_start_offset;
         let end = ends.destination_log_end_offset;
-        if start >= end.min(source_start) || self.is_adopted() {
+        if start >= end.min(source_start) {
             return Ok(None);
         }
 
         if self.common.fact.is_none()
+            && !self.is_adopted()
             && self.is_ours(self.writer_at(start).await?)
             && self.is_ours(self.writer_at(end.saturating_sub(1)).await?)
         {
@@ -445,11 +446,29 @@ impl Request {
         // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
         // count.
         let logs = Uncompared::read(&self.sides, self.common).await?;
-        let first_own_offset = logs.own_from().await?;
+        let first_own_offset = match self.checked_end() {
+            Some(checked_end) => logs.written_by_client_from(checked_end).await?,
+            None => logs.own_from().await?,
+        };
         Ok(first_own_offset.map(|offset| AlignFailure::NotCopied {
             offset,
             source_start,
         }))
+    }
+
+    /// The offset up to which this turn has compared or copied the destination's log. A client can
+    /// have written anything after it.
+    fn checked_end(&self) -> Option<i64> {
+        if !self.is_adopted() {
+            return None;
+        }
+
+        // Without topic ids, a mirror records no turn.
+        let copied_end = match self.common.fact {
+            Some(_) => self.common.running().map(|turn| turn.copied_end),
+            None => Some(0),
+        };
+        copied_end.max(self.common.adopted_below)
     }
 
     /// The ends without the first records of the source, if the destination had these records and

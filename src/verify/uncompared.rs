@@ -97,8 +97,7 @@ impl<'a> Uncompared<'a> {
     /// The first offset below the source's log start with a record that the source may never have
     /// had.
     pub(super) async fn own_from(&self) -> Result<Option<i64>, Unread> {
-        let end = self.source.log_start.min(self.destination.last_stable);
-        if self.destination.log_start >= end {
+        if self.range_from(0).is_empty() {
             return Ok(None);
         }
 
@@ -106,12 +105,29 @@ impl<'a> Uncompared<'a> {
         // The mirror has copied on since its turn was last recorded.
         let running = self.common.running();
         let running = running.filter(|turn| copied_end >= turn.copied_end);
+        let copies_from = running.map_or(i64::MAX, |turn| turn.written_from);
+        self.first_own_record(copied_end, copies_from).await
+    }
 
-        let start = copied_end.max(self.destination.log_start);
+    /// Like [`Self::own_from`], for a log that the mirror has checked below `offset`. All later
+    /// batches of truemirror are copies.
+    pub(super) async fn written_by_client_from(&self, offset: i64) -> Result<Option<i64>, Unread> {
+        self.first_own_record(offset, 0).await
+    }
+
+    /// The decided offsets of the destination from `offset` up to the source's log start.
+    fn range_from(&self, offset: i64) -> Range<i64> {
+        let end = self.source.log_start.min(self.destination.last_stable);
+        offset.max(self.destination.log_start)..end
+    }
+
+    /// The first record from `offset` on that is no copy. The batches of truemirror count as copies
+    /// from `copies_from` on.
+    async fn first_own_record(&self, offset: i64, copies_from: i64) -> Result<Option<i64>, Unread> {
         let mut reader = self
             .sides
             .destination
-            .read(start..end, ReadCommitted)
+            .read(self.range_from(offset), ReadCommitted)
             .sparing();
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             let Some(first) = batch.records.first() else {
@@ -122,7 +138,7 @@ impl<'a> Uncompared<'a> {
                 // The fillers of a prefix.
                 continue;
             }
-            if !is_ours || running.is_none_or(|turn| batch.base_offset < turn.written_from) {
+            if !is_ours || batch.base_offset < copies_from {
                 return Ok(Some(first.offset));
             }
         }

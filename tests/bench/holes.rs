@@ -37,7 +37,7 @@ use truemirror_domain::types::{
 use truemirror_kafka::cluster::leaders::TopicMetadata;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
-use truemirror_kafka::offsets::delete_records;
+use truemirror_kafka::offsets::delete_records_unchecked;
 use truemirror_wire::api::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
@@ -170,7 +170,7 @@ impl Job {
         self.append_empties(&connection, metadata.topic_id).await;
         let start = i64::try_from(self.count).unwrap();
         let partition = TopicPartition::new(&self.topic, 0);
-        let answers = delete_records(&connection, &[(partition, start)], TIMEOUT).await;
+        let answers = delete_records_unchecked(&connection, &[(partition, start)], TIMEOUT).await;
         for (_, answer) in answers.unwrap() {
             assert_eq!(answer, Ok(start));
         }

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use truemirror_wire::api::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -185,10 +186,23 @@ pub async fn describe_producers(
 }
 
 /// Raises the log start of each partition to the given offset. Returns the new log starts.
+pub async fn delete_records(
+    connection: &Connection,
+    cleared: Vec<(TopicPartition, i64, Clearance)>,
+    timeout: Duration,
+) -> Result<PerPartition<i64>, RequestError> {
+    let starts = cleared
+        .into_iter()
+        .map(|(partition, start, _)| (partition, start));
+    delete_records_unchecked(connection, &Vec::from_iter(starts), timeout).await
+}
+
+/// Raises the log start of each partition to the given offset, whichever records that removes.
+/// Returns the new log starts. It is public only for the released API.
 ///
 /// # Errors
 /// If the request as a whole has no response.
-pub async fn delete_records(
+pub async fn delete_records_unchecked(
     connection: &Connection,
     requested: &[(TopicPartition, i64)],
     timeout: Duration,

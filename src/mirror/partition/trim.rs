@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::gate::{Clearance, Destruction};
 use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::switch::SwitchStep;
@@ -36,7 +37,7 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
 
 impl Partition {
     /// The start that the copy should get now, if this process may remove records.
-    pub(crate) fn trim_target(&mut self, cx: &Context) -> Option<i64> {
+    pub(crate) fn trim_target(&mut self, cx: &Context) -> Option<(i64, Clearance)> {
         let recorded = self.recorded.value().state;
         let target = match self.state() {
             State::Copying { .. } => {
@@ -54,12 +55,25 @@ impl Partition {
         };
 
         let is_ahead = Some(target) > self.logs.destination_start;
-        (is_ahead && self.may_trim(cx)).then_some(target)
+        let clearance = self.clearance_for(target)?;
+        (is_ahead && self.may_trim(cx)).then_some((target, clearance))
+    }
+
+    fn clearance_for(&self, new_start: i64) -> Option<Clearance> {
+        // A stop in a gap compares no logs, and reads the producers of the batches instead.
+        let own_batches_end = self.start_after_gap().unwrap_or(0);
+        let checked_end = self.machine.acknowledged_end().max(own_batches_end);
+        Destruction::Trim {
+            new_start,
+            checked_end,
+        }
+        .clearance()
     }
 
     /// True if the stop of a switch must first give the copy the start of the source.
     pub(crate) fn owes_trim(&self, cx: &Context) -> bool {
-        self.start_at_switch(cx).is_some() && self.may_trim(cx)
+        let start = self.start_at_switch(cx);
+        start.and_then(|start| self.clearance_for(start)).is_some() && self.may_trim(cx)
     }
 
     fn may_trim(&self, cx: &Context) -> bool {

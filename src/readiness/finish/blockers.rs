@@ -153,7 +153,7 @@ impl MirrorView<'_> {
         let waiting = self
             .rescue_topics_on(side, |topic| due.topics.contains_key(topic))
             .await
-            .waiting;
+            .waiting();
         blocker(
             Code::RescueTopic,
             &waiting,

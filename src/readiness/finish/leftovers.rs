@@ -51,13 +51,43 @@ fn commented(text: &str) -> String {
     text.lines().flat_map(|line| ["# ", line, "\n"]).collect()
 }
 
-/// The caller knows that no application needs a record of these topics.
-fn delete_topics(inventory: &ClusterInventory, topics: &[Arc<str>]) -> Option<String> {
-    let clearance = Destruction::AdvisedDeletion {
-        own_records: Some(0),
-    }
-    .clearance()?;
-    (!topics.is_empty()).then(|| inventory.cluster.tools().delete_topics(topics, clearance))
+/// The command that deletes those topics that the gate clears. Each comes with the number of its
+/// records that applications may still need.
+fn delete_topics(
+    inventory: &ClusterInventory,
+    topics: impl IntoIterator<Item = (Arc<str>, Option<u64>)>,
+) -> Option<String> {
+    let cleared = topics.into_iter().filter_map(|(name, own_records)| {
+        Some((
+            name,
+            Destruction::AdvisedDeletion { own_records }.clearance()?,
+        ))
+    });
+    let (names, clearances): (Vec<_>, Vec<_>) = cleared.unzip();
+    Some(
+        inventory
+            .cluster
+            .tools()
+            .delete_topics(&names, *clearances.first()?),
+    )
+}
+
+/// The command that deletes the listed topics of truemirror itself, which have no record of an
+/// application.
+fn delete_own_topics(
+    inventory: &ClusterInventory,
+    is_own: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let tools = inventory.cluster.tools();
+    let names = inventory
+        .metadata()?
+        .topics
+        .keys()
+        .map(|name| tools.topic(name));
+    delete_topics(
+        inventory,
+        names.map(|name| (name.into(), is_own(name).then_some(0))),
+    )
 }
 
 fn acls_of(inventory: &ClusterInventory) -> impl Iterator<Item = &AclRule> {
@@ -141,18 +171,19 @@ impl MirrorView<'_> {
         let is_ours =
             |topic: &str| finished.has(topic) && self.inspector.selector.filter().matches(topic);
         let rescue = self.rescue_topics_on(side, is_ours).await;
+        let waiting = rescue.waiting();
 
         let text = format!(
             "Delete the rescue topics on {name}. Their records were replayed or dismissed."
         );
         script.step(
             &text,
-            Vec::from_iter(delete_topics(inventory, &rescue.settled)),
+            Vec::from_iter(delete_topics(inventory, rescue.needed_records)),
         );
-        if !rescue.waiting.is_empty() {
+        if !waiting.is_empty() {
             script.comment(&format!(
                 "Keep these rescue topics on {name}, because they may not have been replayed: {}",
-                rescue.waiting.join(", ")
+                waiting.join(", ")
             ));
         }
     }
@@ -209,7 +240,7 @@ impl MirrorView<'_> {
             None => {}
         }
 
-        let state_topic = [Arc::from(self.inspector.state_topic.as_str())];
+        let state_topic = self.inspector.state_topic.as_str();
         let mut sites = clusters.clone();
         sites.retain(|cluster| !cluster.lacks_topic(&self.inspector.state_topic));
         script.comment(&format!(
@@ -232,7 +263,7 @@ impl MirrorView<'_> {
             "Delete truemirror's state topic.",
             sites
                 .iter()
-                .filter_map(|site| delete_topics(site, &state_topic))
+                .filter_map(|site| delete_own_topics(site, |name| name == state_topic))
                 .collect(),
         );
         for cluster in clusters {
@@ -270,17 +301,8 @@ impl MirrorView<'_> {
 
     async fn topic_and_group_removals(&self, inventory: &ClusterInventory) -> Vec<String> {
         let tools = inventory.cluster.tools();
-        let listed = inventory
-            .metadata()
-            .into_iter()
-            .flat_map(|listing| listing.topics.keys());
-        let own = listed
-            .map(|name| tools.topic(name))
-            .filter(|name| *name == JOURNAL_TOPIC || is_of_drill(name));
-        let mut commands = Vec::from_iter(delete_topics(
-            inventory,
-            &Vec::from_iter(own.map(Arc::from)),
-        ));
+        let is_own = |name: &str| name == JOURNAL_TOPIC || is_of_drill(name);
+        let mut commands = Vec::from_iter(delete_own_topics(inventory, is_own));
 
         let mut groups = Vec::new();
         match inventory.groups(&is_of_drill).await {
