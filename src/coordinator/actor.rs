@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::notes::{Note, NoteKey};
 use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use truemirror_host::random::random;
@@ -230,6 +231,7 @@ impl Actor {
             .into_iter()
             .map(|Decision(decide)| decide(&mut draft))
             .collect();
+        let failover_times = draft.missing_failover_times();
         let records = draft.finish();
 
         if !records.is_empty() {
@@ -245,7 +247,30 @@ impl Actor {
         for reply in replies {
             reply();
         }
-        Ok(())
+        self.append_failover_times(shard, failover_times).await
+    }
+
+    /// This follows the records of the failover, so that a failure here cannot prevent it.
+    async fn append_failover_times(
+        &mut self,
+        shard: &mut Shard,
+        keys: Vec<NoteKey>,
+    ) -> Result<(), LogError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let Some(time_ms) = self.log.broker_time_ms().await? else {
+            debug!(
+                partition = self.index,
+                "the broker's time of a failover is unknown"
+            );
+            return Ok(());
+        };
+
+        let notes = keys
+            .into_iter()
+            .map(|key| ShardRecord::Note(key, Some(Note::FailoverTime(time_ms))));
+        self.log.append(shard, notes.collect()).await
     }
 
     fn other_coordinator<'s>(&self, shard: &'s Shard) -> Option<&'s CoordinatorValue> {

@@ -364,6 +364,14 @@ decisions! {
         }
     }
 
+    /// See `Draft::allow_repair`.
+    #[doc(hidden)]
+    fn allow_repairs(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
+        for topic in topics {
+            draft.allow_repair(mirror, &topic);
+        }
+    }
+
     /// See `Draft::narrow_permit`.
     #[doc(hidden)]
     fn narrow_permit(

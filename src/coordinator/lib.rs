@@ -30,6 +30,7 @@
 //!   repeat their commands, and the mirror records the source cluster id again.
 
 mod actor;
+mod approval;
 mod claims;
 mod commands;
 mod compaction;

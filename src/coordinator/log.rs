@@ -12,7 +12,7 @@ use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::LogEnds;
-use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::append::{Appended, BrokerTime, LogAppender, Standing};
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
@@ -37,6 +37,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name from which the producer ids of state partitions are derived, in place of a mirror's.
 const PRODUCER_NAME: &str = "\u{0}state";
+
+/// The same for the control records that reveal a broker's time.
+const CLOCK_PRODUCER_NAME: &str = "\u{0}clock";
 
 /// All state partitions of a process have the same clock, so one warning is enough.
 static CLOCK_WARNING: Once = Once::new();
@@ -263,6 +266,18 @@ impl StateLog {
             }
         }
         Ok(())
+    }
+
+    /// The time of this partition's leader; `None` if it does not reveal it. Must follow an append.
+    pub(super) async fn broker_time_ms(&mut self) -> Result<Option<i64>, LogError> {
+        let producer = producer_id(CLOCK_PRODUCER_NAME, &self.partition, 0);
+        match self.appender.read_broker_clock(producer).await {
+            BrokerTime::Known(time_ms) => Ok(Some(time_ms)),
+            BrokerTime::Unknown => Ok(None),
+            BrokerTime::Doubt => Err(LogError::Doubt {
+                partition: self.partition.clone(),
+            }),
+        }
     }
 
     fn warn_about_clock(&self) {

@@ -28,8 +28,6 @@ use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
-use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::current_offsets;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::is_for_all;
 
@@ -491,12 +489,20 @@ impl Pairing {
         })
     }
 
-    /// The log ends of these topics at the destination, with the records that no follower has yet.
-    /// Leaves out a topic unless all of its leaders respond in time.
-    pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
-        let reading = current_offsets(&self.destination, topics, OffsetKind::LogEnd);
-        let ends = timeout(TIMEOUT, Box::pin(reading)).await;
-        ends.ok().and_then(Result::ok).unwrap_or_default()
+    /// When the pair's last failover of a topic began. If no broker has revealed that time, the
+    /// clock of the host stands in: however wrong it is, it can only withhold an approval.
+    pub fn failover_time_ms(&self, topic: &Arc<str>) -> Option<i64> {
+        let there = self.upstream.model()?;
+        let pair = &self.names.pair;
+        if let Some(note) = there.note(&NoteKind::FailoverTime.of(pair, topic)) {
+            return note.failover_time().copied();
+        }
+
+        let commands = there
+            .commands(pair)
+            .remove(&Scope::Topic(Arc::clone(topic)));
+        let of_command = commands.and_then(|commands| Some(commands.own?.time_ms));
+        of_command.or_else(|| Some(there.topic(pair, topic)?.source_watch?.began_ms))
     }
 
     /// The part of the present `log_ends` that the failover before this turn covers. The other site
@@ -650,13 +656,18 @@ impl<'m> SiteRecords<'m> {
         }
     }
 
-    fn is_in_last_switch(&self, name: &Arc<str>) -> bool {
-        // Only a failover leaves a note about its stop.
-        self.switch.as_ref().is_some_and(|switch| switch.has(name))
-            && self
-                .model
-                .note(&NoteKind::Stop.of(self.mirror, name))
-                .is_none()
+    fn was_switched(&self, name: &Arc<str>) -> bool {
+        // Versions up to 0.4.0 record only their last switch. That record stays through later turns,
+        // so it explains only the first stop, and only if no failover has left a note.
+        let is_in_last_switch = || {
+            self.switch.as_ref().is_some_and(|switch| switch.has(name))
+                && self.topics.get(name).is_none_or(|record| record.turn <= 1)
+                && self
+                    .model
+                    .note(&NoteKind::Stop.of(self.mirror, name))
+                    .is_none()
+        };
+        self.model.is_switched(self.mirror, name) || is_in_last_switch()
     }
 
     /// The topics with a record, and those that a command of this site has named.
@@ -677,6 +688,7 @@ impl<'m> SiteRecords<'m> {
         let mut stopped = self.model.stopped_topics(name).into_iter();
         Site {
             log: listing.map(|listing| listing.log(name)).unwrap_or_default(),
+            was_switched: self.was_switched(name),
             record: self.topics.remove(name),
             commands: self.commands.remove(&Scope::Topic(Arc::clone(name))),
             is_ended: self.ended.contains(name),
@@ -688,7 +700,6 @@ impl<'m> SiteRecords<'m> {
             stopped_before_deletion: stopped
                 .find(|left| left.mirror == *self.mirror)
                 .map(|left| left.destination_topic_id),
-            is_in_last_switch: self.is_in_last_switch(name),
         }
     }
 }

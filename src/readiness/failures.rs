@@ -45,19 +45,24 @@ impl MirrorView<'_> {
         };
         let recover = format!("{step}, then retry: {}", self.command("recover", topics));
 
+        let is_in_production = self.pairing.is_none() && self.states.has_moved_topics(self.mirror);
+        let keep = format!(
+            "if the applications are meant to use {destination}, make it active: {}",
+            self.command("failover", topics)
+        );
+
         let (facts, remedy) = match (reason.code(), reason.obstacle.as_deref()) {
             (_, Some(RepairObstacle::Waits(obstacle))) => (
                 format!("{}\nthe repair is blocked: {obstacle}", reason.facts),
                 "if this persists, fix the cause; the repair then continues automatically"
                     .to_owned(),
             ),
-            (Some(Code::RepairGivenUp), _) if self.pairing.is_some() => (
+            (Some(Code::RepairGivenUp), _) if self.pairing.is_some() || is_in_production => (
                 reason.message(),
                 format!(
                     "{step}, then review the records and approve the repair: {}\n\
-                     or, if the applications are meant to use {destination}, make it active: {}",
-                    self.command("recover", topics),
-                    self.command("failover", topics)
+                     or, {keep}",
+                    self.command("recover", topics)
                 ),
             ),
             (Some(code), _) if code.rules().ends_by_repair => (
@@ -65,16 +70,21 @@ impl MirrorView<'_> {
                 format!("{step}; {destination} is repaired automatically"),
             ),
             // Of the stored reasons, only a difference has its remedy as a part.
-            _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => (
-                reason.facts.clone(),
-                format!(
+            _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => {
+                let repair = format!(
                     "do not delete the topic on {destination} manually: it may have records that \
                      are missing on {source}\n\
                      set on_divergence = \"recreate\" or \"truncate\"; both save these records \
                      first unless rescue = false\n\
                      or {recover}"
-                ),
-            ),
+                );
+                let remedy = if is_in_production {
+                    format!("{keep}\notherwise, {repair}")
+                } else {
+                    repair
+                };
+                (reason.facts.clone(), remedy)
+            }
             _ => (reason.message(), recover),
         };
 

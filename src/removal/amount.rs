@@ -1,9 +1,12 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
+use futures::{StreamExt, TryStreamExt, stream};
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::group_records::OffsetsByPartition;
-use truemirror_rescue::Rescue;
+use truemirror_domain::state_topic::permit::Approval;
+use truemirror_rescue::{Pick, Rescue};
+use truemirror_wire::records::Record;
 
+use super::comparison::COMPARED_AT_ONCE;
 use super::needs::Extent;
 use super::subject::Subject;
 use super::unknown::Unknown;
@@ -69,7 +72,7 @@ impl Subject<'_> {
             }
         };
 
-        let nothing_covered = OffsetsByPartition::new();
+        let nothing_covered = Approval::default();
         Ok(Amount {
             records: tally.records,
             is_exact: !tally.has_unread_offsets,
@@ -78,22 +81,36 @@ impl Subject<'_> {
     }
 
     /// Counts the records that only the destination has. Each partition in `rescue_starts` counts
-    /// from that offset on, but not below its end in `covered`.
+    /// from that offset on, without the records that the `approval` covers.
     pub async fn own_records(
         &self,
         rescue_starts: &[(i32, i64)],
-        covered: &OffsetsByPartition,
+        approval: &Approval,
     ) -> Result<u64, Unknown> {
         // A rescue that only counts writes no timestamp, so its clock is a constant.
         let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
 
-        let mut records = 0_u64;
-        for (index, start) in rescue_starts {
-            let from = covered.get(index).map_or(*start, |end| *end.max(start));
-            let counted = Box::pin(rescue.save_partition(*index, from)).await;
-            records = records.saturating_add(counted.map_err(Unknown::of)?);
-        }
-        Ok(records)
+        let rescue = &rescue;
+        let counts = stream::iter(rescue_starts.to_vec()).map(|(index, start)| async move {
+            let from = start.max(approval.covers_all_below(index));
+            let mut uncovered = |record: &Record| {
+                if approval.covers(index, record.offset, record.timestamp) {
+                    Pick::Skip
+                } else {
+                    Pick::Save
+                }
+            };
+            Box::pin(rescue.save_picked(index, from, &mut uncovered)).await
+        });
+
+        let counts = counts
+            .buffer_unordered(COMPARED_AT_ONCE)
+            .try_collect::<Vec<u64>>()
+            .await;
+        Ok(counts
+            .map_err(Unknown::of)?
+            .into_iter()
+            .fold(0, u64::saturating_add))
     }
 
     async fn count_whole_topic(&self) -> Result<Tally, Unknown> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::gate::Destruction;
@@ -18,7 +18,7 @@ use super::subject::Subject;
 use super::unknown::Unknown;
 
 /// Partitions that are compared at the same time.
-const COMPARED_AT_ONCE: usize = 4;
+pub(super) const COMPARED_AT_ONCE: usize = 4;
 
 /// The result of comparing a topic with its source. The variants are ordered from the best to the
 /// worst, and a topic has the worst verdict of its partitions.
@@ -127,20 +127,23 @@ impl Subject<'_> {
     /// By partition: the first offset at which the destination can have a record that the source
     /// never had. A rescue reads from there.
     pub async fn rescue_starts(&self) -> Result<Vec<(i32, i64)>, Unknown> {
-        let own_beginnings = self.own_beginnings().await?;
+        self.rescue_starts_in(self.common_partitions().collect())
+            .await
+    }
 
-        let mut offsets = Vec::new();
-        for index in self.common_partitions() {
-            let offset = if let Some(own) = own_beginnings.get(&index) {
-                own.start
-            } else {
-                let logs = self.both_logs(index);
-                let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
-                offset.map_err(Unknown::of)?
-            };
-            offsets.push((index, offset));
-        }
-        Ok(offsets)
+    /// Like [`Self::rescue_starts`], for some partitions.
+    pub async fn rescue_starts_in(&self, partitions: Vec<i32>) -> Result<Vec<(i32, i64)>, Unknown> {
+        let own_beginnings = &self.own_beginnings().await?;
+
+        let starts = stream::iter(partitions).map(|index| async move {
+            if let Some(own) = own_beginnings.get(&index) {
+                return Ok((index, own.start));
+            }
+            let logs = self.both_logs(index);
+            let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
+            Ok((index, offset.map_err(Unknown::of)?))
+        });
+        starts.buffered(COMPARED_AT_ONCE).try_collect().await
     }
 
     /// By partition: the first offsets of the destination, if the source lacks them without having

@@ -129,6 +129,17 @@ pub struct RescueParts {
     pub wall_clock_ms: fn() -> i64,
 }
 
+/// What a rescue does with a record that only the destination has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pick {
+    Save,
+    Skip,
+    /// The rescue of the partition ends before this record.
+    Stop,
+}
+
+type Picker<'p> = &'p mut (dyn FnMut(&Record) -> Pick + Send);
+
 /// The result of one pass over a partition.
 struct SavedPartition {
     index: i32,
@@ -189,7 +200,9 @@ impl Rescue {
                 let bounds = self.parts.read_bounds(&partition).await?;
                 let from = saved_ends.get(&index).or_else(|| differs_at.get(&index));
                 let from = from.copied().unwrap_or(bounds.destination_start);
-                let records = self.save(&partition, &bounds, from).await?;
+                let records = self
+                    .save(&partition, &bounds, from, &mut |_| Pick::Save)
+                    .await?;
                 Ok::<_, RescueError>(SavedPartition {
                     index,
                     end: bounds.destination_end,
@@ -228,9 +241,20 @@ impl Rescue {
     /// # Errors
     /// See [`RescueError`]. The next call continues.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
+        self.save_picked(index, from, &mut |_| Pick::Save).await
+    }
+
+    /// Like [`Rescue::save_partition`], for the records that `pick` selects.
+    #[doc(hidden)]
+    pub async fn save_picked(
+        &self,
+        index: i32,
+        from: i64,
+        pick: Picker<'_>,
+    ) -> Result<u64, RescueError> {
         let partition = TopicPartition::new(&self.parts.topic, index);
         let bounds = self.parts.read_bounds(&partition).await?;
-        self.save(&partition, &bounds, from).await
+        self.save(&partition, &bounds, from, pick).await
     }
 
     /// Like [`Rescue::save_partition`], for each pair of a partition and its first offset. Saves
@@ -248,6 +272,7 @@ impl Rescue {
         partition: &TopicPartition,
         bounds: &LogBounds,
         from: i64,
+        pick: Picker<'_>,
     ) -> Result<u64, RescueError> {
         let logs = BySide::from_fn(|side| self.parts.log(side, partition));
         // The source's records from the first foreign record on, once there is such a record.
@@ -267,7 +292,7 @@ impl Rescue {
         // The source is always read as its consumers see it.
         let read_source = |range| logs.source.read(range, ReadCommitted).sparing();
 
-        for (range, isolation) in [(decided, ReadCommitted), (undecided, ReadUncommitted)] {
+        'log: for (range, isolation) in [(decided, ReadCommitted), (undecided, ReadUncommitted)] {
             let at_source = range.start.max(bounds.source_start)..range.end.min(bounds.source_end);
             let copy = logs.destination.read(range, isolation).sparing();
             let mut pairs = ZipReader::new(read_source(at_source), [copy]);
@@ -300,7 +325,11 @@ impl Rescue {
                     continue;
                 }
 
-                records = records.saturating_add(1);
+                match pick(&record) {
+                    Pick::Save => records = records.saturating_add(1),
+                    Pick::Skip => continue,
+                    Pick::Stop => break 'log,
+                }
                 if let Some(batch) = batcher.push(record) {
                     self.write(&mut writer, partition, bounds, batch).await?;
                 }

@@ -1,5 +1,4 @@
-//! Handles the call with which a command permits the repairs of a pair. Must not decide whether a
-//! repair may run.
+//! Handles the call with which a command approves repairs. Must not decide whether a repair may run.
 
 use std::sync::Arc;
 
@@ -22,21 +21,23 @@ impl MirrorService {
             self.store_permits(&request).await?;
         }
 
-        let Some(pairing) = self.states.pairing(mirror) else {
-            return Ok(PermitRepairsResponse::default());
-        };
-        let mut response = PermitRepairsResponse {
-            needs_permits: true,
-            ..PermitRepairsResponse::default()
-        };
-        if !request.described_topics.is_empty() {
-            let log_ends = pairing.read_log_ends(&request.described_topics).await;
-            let topics = log_ends
-                .into_iter()
-                .map(|(name, ends)| TopicLogEnds::new(name, ends));
-            response.log_ends = topics.collect();
+        let model = self.states.model();
+        let needs_permits = self.states.pairing(mirror).is_some() || model.has_moved_topics(mirror);
+        let mut topics = request.described_topics.clone();
+        if !needs_permits {
+            // A single topic can need approval too, for example after a switch in the other direction.
+            let waiting = model.waiting_repairs(mirror);
+            topics.retain(|topic| waiting.contains_key(topic));
         }
-        Ok(response)
+
+        let log_ends = self.states.read_log_ends(&topics).await.into_iter();
+        Ok(PermitRepairsResponse {
+            needs_permits,
+            log_ends: log_ends
+                .map(|(name, ends)| TopicLogEnds::new(name, ends))
+                .collect(),
+            ..PermitRepairsResponse::default()
+        })
     }
 
     /// Stores the permits at the coordinator of the mirror. A request is forwarded only once.

@@ -1,14 +1,13 @@
 //! Handles `recover`: retries FAILED partitions and acknowledges tasks. For a mirror without a pair
-//! it also allows a repair that waits for an operator; a pair gets its permits from `permits`.
+//! it also allows a repair that waits for an operator; the approval to remove records comes from
+//! `permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::Permit;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
@@ -18,6 +17,7 @@ use truemirror_wire::mirror_rpc::{
     MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest, TopicRemark,
 };
 use truemirror_wire::reason_text;
+use truemirror_wire::reason_text::is_repair_given_up;
 
 use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
@@ -184,12 +184,7 @@ impl MirrorService {
             });
         }
 
-        let allowing = self.states.set_notes(
-            mirror,
-            given_up.into_iter().collect(),
-            Note::RepairAllowed(Permit::default()),
-        );
-        allowing.await?;
+        self.states.allow_repairs(mirror, given_up).await?;
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 
@@ -239,13 +234,6 @@ impl MirrorService {
 
 fn is_recoverable(value: &PartitionValue) -> bool {
     value.state == PartitionState::Failed || !value.doubts.is_empty()
-}
-
-fn is_repair_given_up(value: &PartitionValue) -> bool {
-    value
-        .error_message
-        .as_deref()
-        .is_some_and(|text| reason_text::decode(text).is(Code::RepairGivenUp))
 }
 
 /// The write that retries a FAILED partition and acknowledges its doubts.

@@ -17,7 +17,7 @@
 //! | a permit | the same, and 1 at partition -2 if a failover has given it |
 //! | a raised limit | the same, and the original and the raised limit at the partitions -2 and -3 |
 //! | expired offsets | the first offset at each partition p, and the end at partition -1 - p |
-//! | excess bytes, replicas, the id of a state topic | the number at partition 0 |
+//! | excess bytes, replicas, a failover time, the id of a state topic | the number at partition 0 |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 29] = [
+const KINDS: [NoteKind; 30] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -91,6 +91,7 @@ const KINDS: [NoteKind; 29] = [
     NoteKind::FailoverOffsets,
     NoteKind::SourceRetention,
     NoteKind::ConfigMismatches,
+    NoteKind::FailoverTime,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -124,6 +125,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::FailoverOffsets => 84,
         NoteKind::SourceRetention => 85,
         NoteKind::ConfigMismatches => 86,
+        NoteKind::FailoverTime => 87,
     }
 }
 
@@ -281,6 +283,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         Note::Finished(Side::Source) => Numbers::new(),
         Note::Finished(Side::Destination) => [(ONLY_PLACE, DESTINATION_IS_ACTIVE)].into(),
         Note::ExcessBytes(bytes) => [(ONLY_PLACE, *bytes)].into(),
+        Note::FailoverTime(time_ms) => [(ONLY_PLACE, *time_ms)].into(),
         Note::Replicas(factor) => [(ONLY_PLACE, i64::from(*factor))].into(),
         Note::OtherStateTopic(id) => [(ONLY_PLACE, i64::from_be_bytes(id.0))].into(),
     })
@@ -353,6 +356,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
             Note::Expired(ranges.collect())
         }
         NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_PLACE))),
+        NoteKind::FailoverTime => Note::FailoverTime(i64::from_be_bytes(take(ONLY_PLACE))),
         NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_PLACE)).try_into().ok()?),
         NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_PLACE))),
     })
@@ -456,6 +460,7 @@ mod tests {
                 75,
                 [(-3, 12), (-2, 10), (-1, 1), (2, 7)].into(),
             ),
+            (Note::FailoverTime(5), 87, [(0, 5)].into()),
             (Note::Replicas(3), 76, [(0, 3)].into()),
             (Note::OtherStateTopic(source.into()), 77, [(0, 1)].into()),
             (Note::FenceRemoved, 34, [].into()),

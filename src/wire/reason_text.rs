@@ -6,6 +6,8 @@
 //! Version 0.2.0 and earlier wrote no code, so their words decide.
 
 use truemirror_domain::reasons::{Code, Label, Reason, ReasonCodec, RepairObstacle};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::PartitionValue;
 
 /// [`encode`] and [`decode`], for decisions of `domain` that read or write a stored reason.
 pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };
@@ -166,6 +168,13 @@ pub fn may_need_new_copy(text: &str) -> bool {
         Some(Label::Later(_)) => false,
         Some(Label::Inferred(_)) | None => text.contains("truemirror recover"),
     }
+}
+
+/// True for a partition whose repair waits for an operator.
+pub fn is_repair_given_up(value: &PartitionValue) -> bool {
+    let reason = value.error_message.as_deref();
+    value.state == PartitionState::Failed
+        && reason.is_some_and(|text| decode(text).is(Code::RepairGivenUp))
 }
 
 /// The names in brackets at the beginning of a text, and the message behind them.

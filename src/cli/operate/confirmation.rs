@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use truemirror_wire::mirror_rpc::MirrorRemovals;
+use truemirror_wire::mirror_rpc::{MirrorRemovals, PermitRepairsResponse};
 
 use super::arguments::RemovalFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
@@ -67,8 +67,8 @@ impl TopicCommand<'_> {
 
         // The ends come before the preview, so a permit covers only records that it has shown. An
         // observer may make a dry run, but may not ask for permits.
-        let log_ends = if self.dry_run {
-            None
+        let to_approve = if self.dry_run {
+            PermitRepairsResponse::default()
         } else {
             previewer.log_ends(&accepted).await?
         };
@@ -78,7 +78,7 @@ impl TopicCommand<'_> {
         let wording = Wording {
             names,
             dry_run: self.dry_run,
-            needs_permits: log_ends.is_some(),
+            needs_permits: to_approve.needs_permits,
         };
         let mut text = removal_text(&removals, wording);
         if !text.is_empty() && self.clusters.is_pair() {
@@ -99,9 +99,7 @@ impl TopicCommand<'_> {
             print(&text)?;
         }
 
-        if let Some(log_ends) = log_ends {
-            previewer.permit(log_ends, &removals).await?;
-        }
+        previewer.permit(to_approve.log_ends, &removals).await?;
         Ok(removals)
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::BySide;
 use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
-    TopicRemoval,
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals,
+    PermitRepairsResponse, RemovalQuery, TopicRemoval,
 };
 use truemirror_wire::mirror_rpc::{PermitRepairsRequest, TopicLogEnds};
 
@@ -91,19 +91,18 @@ impl Previewer {
         }))
     }
 
-    /// The log ends that permits for these topics would cover; `None` if the mirror has no pair, or
-    /// if the process has a version without permits.
+    /// The log ends that permits for these topics would cover. Empty if they need none, or if the
+    /// process has a version without permits.
     pub(super) async fn log_ends(
         &self,
         topics: &[Arc<str>],
-    ) -> Result<Option<Vec<TopicLogEnds>>, OperateError> {
+    ) -> Result<PermitRepairsResponse, OperateError> {
         let request = PermitRepairsRequest {
             described_topics: topics.to_vec(),
             ..self.permit_request()
         };
         let response = self.server.call_if_known(&self.subject(), &request).await?;
-        let of_pair = response.filter(|response| response.needs_permits);
-        Ok(of_pair.map(|response| response.log_ends))
+        Ok(response.unwrap_or_default())
     }
 
     /// Permits the repairs of the topics whose records the preview has `shown`.

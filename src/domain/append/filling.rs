@@ -88,6 +88,15 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
+    /// Moves the cursor past a control record that the caller has written under another producer id,
+    /// while no batch was in flight. If the log ends elsewhere, the response to the next batch shows it.
+    #[doc(hidden)]
+    pub fn skip_control_record(&mut self) -> Effect {
+        let end_offset = self.cursor.saturating_add(1);
+        self.replicated_end = end_offset;
+        self.filled_up_to(end_offset, end_offset, false)
+    }
+
     /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as
     /// acknowledged, even if there are none.
     pub fn end_fill(&mut self) {

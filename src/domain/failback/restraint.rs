@@ -19,7 +19,7 @@ pub struct Difference {
     pub never_copied: i64,
 }
 
-/// Why the repair of a pair keeps a topic with `records` that only the standby has. The text names
+/// Why a repair keeps a topic with `records` that only the standby has. The text names
 /// the possible causes, because only an operator can tell which cluster is right.
 pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
     let BySide {

@@ -99,8 +99,8 @@ pub struct Site {
     pub turn_in_history: i32,
     /// The topic that a deleted mirror of the same name has stopped.
     pub stopped_before_deletion: Option<TopicId>,
-    /// The last switch of the mirror has stopped the topic, and no failover is known since.
-    pub is_in_last_switch: bool,
+    /// The last stop of the topic was a planned switch.
+    pub was_switched: bool,
 }
 
 impl Site {

@@ -168,6 +168,7 @@ impl Draft<'_> {
                 NoteKind::Stop,
                 NoteKind::ActiveFrom,
                 NoteKind::ExcessBytes,
+                NoteKind::FailoverTime,
                 NoteKind::ConfigMismatches,
                 NoteKind::Switched,
             ]

@@ -52,6 +52,18 @@ impl Draft<'_> {
         self.set_note(mirror, topic, Note::Returned);
     }
 
+    /// Lifts the [restraints](crate::failback::restraint) of a repair. A permit that the same command
+    /// has given keeps its log ends.
+    #[doc(hidden)]
+    pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        if self
+            .permit(mirror, topic)
+            .is_none_or(|permit| permit.grantor != Grantor::Operator)
+        {
+            self.set_note(mirror, topic, Note::RepairAllowed(Permit::default()));
+        }
+    }
+
     /// Limits a permit to the records that a truncation has left. A producer could otherwise write
     /// new records at covered offsets.
     #[doc(hidden)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Command, Draft, Refusal, StopOptions};
 use crate::failback::planner::plan;
 use crate::failback::snapshot::Direction;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{StopNote, StopResult};
 use crate::state_topic::values::Addition;
@@ -74,6 +74,7 @@ impl Draft<'_> {
                     ..StopNote::default()
                 };
                 self.set_note(mirror, topic, Note::Stop(note));
+                self.remove_note(NoteKind::FailoverTime.of(mirror, topic));
             }
         }
         outcomes
@@ -99,6 +100,24 @@ impl Draft<'_> {
         let mut topics = plan(&snapshot).topics;
         topics.retain(|_, topic| topic.direction != Direction::Destination);
         topics.into_keys().collect()
+    }
+
+    /// The keys of the [`Note::FailoverTime`] that the running failovers of this draft still need.
+    #[doc(hidden)]
+    pub fn missing_failover_times(&self) -> Vec<NoteKey> {
+        let running = self.notes.iter().filter(|(_, note)| {
+            note.as_ref()
+                .and_then(Note::stop)
+                .is_some_and(|stop| stop.result.is_none())
+        });
+        running
+            .filter(|(key, _)| {
+                self.note(&NoteKind::Switched.of(&key.mirror, &key.topic))
+                    .is_none()
+            })
+            .map(|(key, _)| NoteKind::FailoverTime.of(&key.mirror, &key.topic))
+            .filter(|key| self.note(key).is_none())
+            .collect()
     }
 
     /// Ends the wait for the source, if the stop of the topic is not complete. The records that are

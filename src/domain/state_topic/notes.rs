@@ -94,6 +94,8 @@ pub enum Note {
     /// The configs that the last stop could not give the source's values. Each stays until an operator
     /// changes or acknowledges it.
     ConfigMismatches(Vec<ConfigMismatch>),
+    /// When the last failover began, by a broker's clock, in milliseconds since 1970.
+    FailoverTime(i64),
 }
 
 impl Note {
@@ -128,6 +130,7 @@ impl Note {
             Self::FailoverOffsets(_) => NoteKind::FailoverOffsets,
             Self::SourceRetention(_) => NoteKind::SourceRetention,
             Self::ConfigMismatches(_) => NoteKind::ConfigMismatches,
+            Self::FailoverTime(_) => NoteKind::FailoverTime,
         }
     }
 
@@ -233,6 +236,13 @@ impl Note {
             _ => None,
         }
     }
+
+    pub const fn failover_time(&self) -> Option<&i64> {
+        match self {
+            Self::FailoverTime(time_ms) => Some(time_ms),
+            _ => None,
+        }
+    }
 }
 
 /// A [`Note`] without its value.
@@ -268,6 +278,7 @@ pub enum NoteKind {
     FailoverOffsets,
     SourceRetention,
     ConfigMismatches,
+    FailoverTime,
 }
 
 impl NoteKind {

@@ -20,13 +20,16 @@ use truemirror_wire::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
 use truemirror_wire::api::producers::ProducerState;
+use truemirror_wire::api::txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
 use truemirror_wire::encode::{BatchOptions, EncodeError, encode_batch};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 use truemirror_wire::schema::RecordSlices;
 
 use crate::cluster::{Cluster, Lane};
-use crate::network::connection::Connection;
+use crate::network::connection::{Connection, RequestError};
 use crate::offsets::log_ends::LogEnds;
 use crate::offsets::{OffsetKind, describe_producers};
 
@@ -110,6 +113,17 @@ pub enum Appended {
     Failed(AppendFailure),
     /// The records do not fit into a batch.
     Impossible(EncodeError),
+}
+
+/// The outcome of [`LogAppender::read_broker_clock`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerTime {
+    /// In milliseconds since 1970.
+    Known(i64),
+    /// For example, the broker denies control records. Appends can continue.
+    Unknown,
+    /// The log may have the control record or not. The caller must read the log again.
+    Doubt,
 }
 
 /// Where the timestamps of a batch come from.
@@ -204,10 +218,12 @@ impl LogAppender {
                     Some(end) => self.machine.end_read(end),
                     None => self.machine.read_failed(),
                 },
-                Effect::ReadProducer => match self.read_producer().await {
-                    Some(entry) => self.machine.producer_read(entry),
-                    None => self.machine.read_failed(),
-                },
+                Effect::ReadProducer => {
+                    match self.read_producer(self.machine.producer_id()).await {
+                        Some(entry) => self.machine.producer_read(entry),
+                        None => self.machine.read_failed(),
+                    }
+                }
                 // The state log has no holes, so the machine never wants fillers here.
                 Effect::SendFillers { .. } => self.machine.filled(FillResponse::Lost),
             };
@@ -234,6 +250,63 @@ impl LogAppender {
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
         self.send(records, Timestamps::OfHost).await
+    }
+
+    /// Reads the clock of the leader. Kafka has no request for that, but a broker gives each control
+    /// record its own time, and reports it as the last timestamp of that producer. Call it only right
+    /// after a successful append.
+    #[doc(hidden)]
+    #[truemirror_host::boxed]
+    pub async fn read_broker_clock(&mut self, clock_producer: ProducerId) -> BrokerTime {
+        let Some((_, connection)) = self.connect_to_leader().await else {
+            return BrokerTime::Unknown;
+        };
+
+        match self.write_marker(&connection, clock_producer).await {
+            Some(ErrorCode::NONE) => self.next = self.machine.skip_control_record(),
+            Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::UNSUPPORTED_VERSION) => {
+                return BrokerTime::Unknown;
+            }
+            Some(_) | None => {
+                self.next = self.machine.check_end();
+                return BrokerTime::Doubt;
+            }
+        }
+
+        let entry = self.read_producer(clock_producer).await.flatten();
+        entry.map_or(BrokerTime::Unknown, |entry| {
+            BrokerTime::Known(entry.last_timestamp)
+        })
+    }
+
+    /// `None` without a response.
+    async fn write_marker(
+        &self,
+        connection: &Connection,
+        producer_id: ProducerId,
+    ) -> Option<ErrorCode> {
+        let marker = WritableTxnMarker {
+            producer_id,
+            producer_epoch: ProducerEpoch(0),
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic {
+                name: Arc::clone(&self.partition.topic),
+                partition_indexes: vec![self.partition.partition],
+            }],
+            coordinator_epoch: 0,
+        };
+        let request = WriteTxnMarkersRequest {
+            markers: vec![marker],
+        };
+
+        match connection.call(&request, self.request_timeout).await {
+            Ok(response) => {
+                let topic = response.markers.first()?.topics.first()?;
+                Some(topic.partitions.first()?.error_code)
+            }
+            Err(RequestError::UnsupportedVersion(_)) => Some(ErrorCode::UNSUPPORTED_VERSION),
+            Err(_) => None,
+        }
     }
 
     async fn send(&mut self, mut records: Vec<Record>, timestamps: Timestamps) -> Appended {
@@ -407,14 +480,14 @@ impl LogAppender {
         })
     }
 
-    /// `None` if the leader gives no answer, and `Some(None)` if it does not know our producer.
-    async fn read_producer(&self) -> Option<Option<ProducerEntry>> {
+    /// `None` if the leader gives no answer, and `Some(None)` if it does not know the producer.
+    async fn read_producer(&self, producer_id: ProducerId) -> Option<Option<ProducerEntry>> {
         let (_, connection) = self.connect_to_leader().await?;
         let partitions = [self.partition.clone()];
         let response = describe_producers(&connection, &partitions, self.request_timeout).await;
 
         let (_, result) = response.ok()?.into_iter().next()?;
         let producers = result.ok()?;
-        Some(entry_of(&producers, self.machine.producer_id()))
+        Some(entry_of(&producers, producer_id))
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
-use truemirror_coordinator::Earlier;
 use truemirror_coordinator::Pairing;
+use truemirror_coordinator::{Earlier, ReadModel};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::restraint::no_permit;
 use truemirror_domain::gate::{Destruction, Passage};
@@ -15,6 +15,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::{Approval, Grantor, Permit};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
@@ -204,8 +205,11 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         };
 
         let mut preview = Box::pin(subject.preview(takeover.as_ref())).await;
-        if let (Ok(Preview::Removes(removal)), Some((pairing, plan))) = (&mut preview, &paired) {
-            match Box::pin(missing_permit(pairing, plan, &subject, removal)).await {
+        if let Ok(Preview::Removes(removal)) = &mut preview
+            && (paired.is_some() || earlier.needs_approval(name))
+        {
+            let approval = expected_approval(clusters.states, paired.as_ref(), &subject);
+            match Box::pin(missing_permit(&approval, &subject, removal)).await {
                 Ok(obstacle) => removal.obstacles.extend(obstacle),
                 Err(unknown) => preview = Err(unknown),
             }
@@ -240,36 +244,51 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
     }
 }
 
+/// The approval that `run` would have, including that of a failover which it has not noted yet.
+fn expected_approval(
+    states: &ReadModel,
+    paired: Option<&(&Pairing, Plan)>,
+    subject: &Subject<'_>,
+) -> Approval {
+    let topic = subject.name;
+    let topic_id = subject.topics.destination.topic_id;
+    let note = |kind: NoteKind| states.note(&kind.of(&subject.settings.mirror, topic));
+
+    let awaits_permit = |plan: &Plan| {
+        plan.topics
+            .get(topic)
+            .is_some_and(|planned| planned.follows_failover)
+            && note(NoteKind::Returned).is_none()
+            && note(NoteKind::Repaired).is_none()
+    };
+    let permit = match (note(NoteKind::RepairAllowed), paired) {
+        (Some(Note::RepairAllowed(permit)), _) => permit,
+        (_, Some((pairing, plan))) if awaits_permit(plan) => {
+            let whole_logs = subject.common_partitions().map(|index| (index, i64::MAX));
+            Permit {
+                grantor: Grantor::Failover,
+                log_ends: pairing
+                    .covered_by_failover(topic, LogOffsets::new(topic_id, whole_logs.collect())),
+            }
+        }
+        _ => Permit::default(),
+    };
+
+    let failover_time_ms = paired.and_then(|(pairing, _)| pairing.failover_time_ms(topic));
+    permit.approval(topic_id, failover_time_ms)
+}
+
 /// Why `run` would keep the records of this removal until an operator permits it.
 async fn missing_permit(
-    pairing: &Pairing,
-    plan: &Plan,
+    approval: &Approval,
     subject: &Subject<'_>,
     removal: &Removal,
 ) -> Result<Option<Obstacle>, Unknown> {
     let topic = subject.name;
     let mirror = &subject.settings.mirror;
-    let topic_id = subject.topics.destination.topic_id;
-    let note = |kind: NoteKind| pairing.states().note(&kind.of(mirror, topic));
 
-    let awaits_permit = plan
-        .topics
-        .get(topic)
-        .is_some_and(|planned| planned.follows_failover)
-        && note(NoteKind::Returned).is_none()
-        && note(NoteKind::Repaired).is_none();
-    let log_ends = match note(NoteKind::RepairAllowed) {
-        Some(Note::RepairAllowed(permit)) => permit.log_ends,
-        _ if awaits_permit => {
-            let whole_logs = subject.common_partitions().map(|index| (index, i64::MAX));
-            pairing.covered_by_failover(topic, LogOffsets::new(topic_id, whole_logs.collect()))
-        }
-        _ => LogOffsets::default(),
-    };
-
-    let covered = log_ends.of_topic(topic_id).cloned().unwrap_or_default();
     let unpermitted_records = subject
-        .own_records(&removal.rescue_starts, &covered)
+        .own_records(&removal.rescue_starts, approval)
         .await?;
     let repair = Destruction::Repair {
         unpermitted_records,

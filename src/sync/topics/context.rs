@@ -121,6 +121,11 @@ impl Context {
         })
     }
 
+    /// True if a repair may remove records of the topic only with a permit.
+    pub(super) fn needs_approval(&self, topic: &Arc<str>) -> bool {
+        self.pairing.is_some() || self.ask_earlier(|earlier| earlier.needs_approval(topic))
+    }
+
     /// By partition: the newest turn between the topics with these ids, as both state topics have
     /// it now.
     pub(super) fn newest_turns(

@@ -10,7 +10,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::permit::{Approval, Permit};
 use truemirror_removal::Subject;
 
 use super::context::Context;
@@ -65,11 +65,10 @@ pub(super) async fn admit(
     subject: &Subject<'_>,
     rescue_starts: &[(i32, i64)],
 ) -> Result<Admitted, RepairError> {
-    // Without a pair, `on_divergence` in the configuration permits every repair.
     let mut unpermitted_records = 0;
-    if let Some(pairing) = &context.pairing {
-        let covered = covered_ends(context, pairing, subject).await?;
-        unpermitted_records = Box::pin(subject.own_records(rescue_starts, &covered)).await?;
+    if context.needs_approval(subject.name) {
+        let approval = read_approval(context, subject).await?;
+        unpermitted_records = Box::pin(subject.own_records(rescue_starts, &approval)).await?;
     }
 
     let repair = Destruction::Repair {
@@ -86,27 +85,23 @@ pub(super) async fn admit(
     }
 }
 
-/// The log ends up to which the destination topic has a permit; empty without one.
-async fn covered_ends(
-    context: &Context,
-    pairing: &Pairing,
-    subject: &Subject<'_>,
-) -> Result<OffsetsByPartition, RepairError> {
+async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Approval, RepairError> {
     let topic = subject.name;
+    let pairing = context.pairing.as_ref();
 
     // A repair can be due before the reconciler has noted the permit of a failover.
-    if context
-        .read_note(topic, NoteKind::Returned)
-        .await?
-        .is_none()
+    if let Some(pairing) = pairing
+        && context
+            .read_note(topic, NoteKind::Returned)
+            .await?
+            .is_none()
     {
         Box::pin(note_returns(context, pairing, vec![Arc::clone(topic)])).await?;
     }
 
-    let permit = read_permit(context, topic).await?;
-    let topic_id = subject.topics.destination.topic_id;
-    let covered = permit.and_then(|permit| permit.log_ends.of_topic(topic_id).cloned());
-    Ok(covered.unwrap_or_default())
+    let permit = read_permit(context, topic).await?.unwrap_or_default();
+    let failover_time_ms = pairing.and_then(|pairing| pairing.failover_time_ms(topic));
+    Ok(permit.approval(subject.topics.destination.topic_id, failover_time_ms))
 }
 
 pub(super) async fn read_permit(
@@ -117,14 +112,14 @@ pub(super) async fn read_permit(
     Ok(note.as_ref().and_then(Note::permit).cloned())
 }
 
-/// Takes note of a truncation that has left these log `ends`. The permit of a pair stays for the
-/// remaining records until both logs are equal. Without a pair, `recover` allows a single repair.
+/// Takes note of a truncation that has left these log `ends`. An approval stays for the remaining
+/// records until both logs are equal. Where none is needed, `recover` allows a single repair.
 pub(super) async fn use_permit(
     context: &Context,
     topic: &Arc<str>,
     ends: OffsetsByPartition,
 ) -> Result<(), StepError> {
-    if context.pairing.is_none() {
+    if !context.needs_approval(topic) {
         return context.remove_note(topic, NoteKind::RepairAllowed).await;
     }
     Ok(context

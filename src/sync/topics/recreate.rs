@@ -407,7 +407,7 @@ async fn save_and_delete(
     ensure_transactions_ended(subject).await?;
 
     // The next act deals with the records that a producer has written meanwhile.
-    let are_given_up = context.pairing.is_none() && !context.settings.rescue;
+    let are_given_up = !context.needs_approval(topic) && !context.settings.rescue;
     if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
         return Ok(ActOutcome::Continue);
     }

@@ -58,11 +58,11 @@ impl RoleChanges {
 
         let mut due = DueNotes {
             activated: activated_topics(context, topics),
+            used_permits: used_permits(context, topics),
             ..DueNotes::default()
         };
         if let Some((pairing, plan)) = context.pairing.as_ref().zip(plan) {
             due.returned = returned_topics(context, plan);
-            due.used_permits = used_permits(context, topics);
             due.other_state_topic = unnoted_state_topic(context, pairing, plan);
         }
         if due == DueNotes::default() {
@@ -203,7 +203,7 @@ pub(super) async fn note_returns(
     }
 
     let mut returns = Vec::new();
-    for (name, log_ends) in pairing.read_log_ends(&topics).await {
+    for (name, log_ends) in context.states.read_log_ends(&topics).await {
         if let Some(turn) = turns.get(&name) {
             let covered = pairing.covered_by_failover(&name, log_ends);
             returns.push((name, *turn, covered));

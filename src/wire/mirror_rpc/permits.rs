@@ -34,7 +34,7 @@ wire_struct! {
         throttle_time_ms: i32 [0..],
         error_code: ErrorCode [0..],
         error_message: Option<Arc<str>> [0..],
-        /// False for a mirror without a pair.
+        /// True if every repair of the mirror needs approval.
         needs_permits: bool [0..],
         /// Leaves out a topic that the destination lacks, or whose leaders have not all responded.
         log_ends: Vec<TopicLogEnds> [0..],

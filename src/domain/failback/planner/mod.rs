@@ -577,9 +577,9 @@ impl<'s> Topic<'s> {
 
         let was_failover = match theirs.own() {
             Some(command) => command.cause == PromotionCause::Failover,
-            // Version 0.3.0 and mirrors without a pair record no command. The record of a switch
-            // stays through later turns, so it explains only the first stop.
-            None => !(self.facts.source.is_in_last_switch && theirs.turn <= 1),
+            // Version 0.3.0 and mirrors without a pair record no command. A deleted mirror does not
+            // say why it has stopped a topic.
+            None => self.facts.source.record.is_some() && !self.facts.source.was_switched,
         };
         is_topic_that_was_left && was_failover
     }

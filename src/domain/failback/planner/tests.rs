@@ -705,7 +705,7 @@ fn only_a_failover_gives_a_permit() {
         ..failover.clone()
     };
     let mut old_switch = without_command();
-    old_switch.source.is_in_last_switch = true;
+    old_switch.source.was_switched = true;
 
     let cases = [
         ("a failover", failover, true),

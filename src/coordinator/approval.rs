@@ -1,0 +1,84 @@
+//! Finds out whether the repairs of a one-way mirror need approval, and reads the log ends that an
+//! approval covers. Must not give one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::current_offsets;
+use truemirror_wire::reason_text::is_repair_given_up;
+
+use super::earlier::Earlier;
+use super::handle::Handle;
+use super::model::ReadModel;
+
+/// A command waits for the log ends.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl ReadModel {
+    /// By topic: the partitions whose repair waits for an operator.
+    #[doc(hidden)]
+    pub fn waiting_repairs(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<i32>> {
+        let waiting = self.pick_partitions(mirror, |value| is_repair_given_up(value).then_some(()));
+
+        let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for name in waiting.into_keys().map(|key| key.partition) {
+            by_topic.entry(name.topic).or_default().push(name.partition);
+        }
+        by_topic
+    }
+
+    /// True if a switch or a failover has moved applications to the destination. A topic that was
+    /// stopped only because the mirror no longer selects it has neither a note nor a watch.
+    #[doc(hidden)]
+    pub fn has_moved_topics(&self, mirror: &Arc<str>) -> bool {
+        let watched =
+            self.pick_topics(mirror, |record| record.source_watch.is_some().then_some(()));
+        let mut finished = self.finished(mirror).topics;
+        finished.retain(|_, active| *active == Side::Destination);
+
+        watched
+            .into_keys()
+            .chain(finished.into_keys())
+            .chain(self.noted_topics(NoteKind::Stop, mirror))
+            .chain(self.noted_topics(NoteKind::Switched, mirror))
+            .any(|topic| !is_of_drill(&topic))
+    }
+}
+
+impl Earlier<'_> {
+    /// True if a mirror without a pair may remove records of this topic only with approval: its
+    /// destination is in production, or was until a planned switch of the topic. Otherwise
+    /// `on_divergence` approves every repair.
+    #[doc(hidden)]
+    pub fn needs_approval(&self, topic: &Arc<str>) -> bool {
+        let reverses_switch = self.there.is_some_and(|(there, destination_id)| {
+            let mut mirrors = there.mirrors().into_keys();
+            mirrors.any(|mirror| {
+                there.is_of(&mirror, destination_id) && there.is_switched(&mirror, topic)
+            })
+        });
+        reverses_switch || self.here.has_moved_topics(self.mirror)
+    }
+}
+
+impl Handle {
+    /// The log ends of these topics on the destination, with the records that no follower has yet.
+    /// Leaves out a topic unless all of its leaders respond in time.
+    #[doc(hidden)]
+    pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
+        let Some(place) = self.place.as_ref().filter(|_| !topics.is_empty()) else {
+            return BTreeMap::new();
+        };
+
+        let reading = current_offsets(&place.cluster, topics, OffsetKind::LogEnd);
+        let ends = timeout(READ_TIMEOUT, Box::pin(reading)).await;
+        ends.ok().and_then(Result::ok).unwrap_or_default()
+    }
+}
