@@ -14,6 +14,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::early_rescue::{EarlyRescue, EarlyRescues};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
@@ -188,6 +189,28 @@ decisions! {
         rescue_topic: Option<Arc<str>>
     ) -> () {
         draft.name_rescue_topic(mirror, &topic, rescue_topic)
+    }
+
+    /// The current notes of all early rescues.
+    #[doc(hidden)]
+    fn early_rescues(draft, mirror: &Arc<str>) -> EarlyRescues {
+        draft.early_rescues(mirror)
+    }
+
+    /// See `Draft::note_early_rescue`.
+    #[doc(hidden)]
+    fn note_early_rescue(
+        draft, mirror: &Arc<str>, rescue_topic: Arc<str>, rescue: EarlyRescue
+    ) -> bool {
+        draft.note_early_rescue(mirror, &rescue_topic, rescue)
+    }
+
+    /// See `Draft::note_rescued_as_removed`.
+    #[doc(hidden)]
+    fn note_rescued_as_removed(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in topics {
+            draft.note_rescued_as_removed(mirror, &topic);
+        }
     }
 
     /// See `Draft::close_rescue`.

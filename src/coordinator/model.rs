@@ -17,6 +17,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{Tenure, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
 use truemirror_domain::state_topic::late_start::LateStart;
@@ -278,6 +279,21 @@ impl ReadModel {
             self.note(&NoteKind::Acknowledged.of(&mirror, rescue_topic))
                 .is_some()
         })
+    }
+
+    /// The value of [`Note::EarlyRescue`], at any mirror, including a deleted one.
+    #[doc(hidden)]
+    pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
+        let shards = self.read();
+        let mut notes = shards.iter().flat_map(|followed| {
+            notes_about(
+                followed.shown().notes(),
+                NoteKind::EarlyRescue,
+                rescue_topic,
+            )
+            .into_values()
+        });
+        notes.find_map(Note::early_rescue).cloned()
     }
 
     /// The value of [`Note::FailoverOffsets`], at any mirror.

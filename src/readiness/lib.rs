@@ -15,6 +15,7 @@ mod conflict;
 mod deletions;
 mod differences;
 mod durability;
+mod early_rescues;
 mod failover_loss;
 mod failures;
 pub mod finish;

@@ -86,6 +86,7 @@ impl MirrorView<'_> {
             if let Some(topic) = rescued_topic(name, records.keys())
                 && (records.contains_key(topic) || self.inspector.selector.selects_name(topic))
                 && !acknowledged.contains(name)
+                && self.has_records_to_replay(name)
                 && !records
                     .get(topic)
                     .is_some_and(|record| is_being_written(name, record))
@@ -193,9 +194,12 @@ impl MirrorView<'_> {
             let records = ends.get(&name).map(sum_of_ends);
             let is_replayed =
                 records.is_some_and(|count| journal.is_complete(&name, topic_id, count));
-            let is_dismissed = self
-                .states_on(side)
-                .is_some_and(|states| states.is_acknowledged(&name));
+            let is_dismissed = self.states_on(side).is_some_and(|states| {
+                states.is_acknowledged(&name)
+                    || states
+                        .early_rescue(&name)
+                        .is_some_and(|early| early.is_redundant())
+            });
 
             let needed = if is_replayed || is_dismissed {
                 Some(0)

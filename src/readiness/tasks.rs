@@ -41,6 +41,7 @@ impl MirrorView<'_> {
         findings.extend(self.missing_records());
         findings.extend(self.expired_records());
         findings.extend(self.removed_fences());
+        findings.extend(self.early_rescue_findings());
         findings.extend(self.rescue_topics(&records, &acknowledged).await);
         findings.extend(Box::pin(self.rescued_late_records()).await);
         findings

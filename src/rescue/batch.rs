@@ -41,7 +41,7 @@ impl Batcher {
 }
 
 /// The most bytes that the record takes in the rescue topic.
-fn largest_size(record: &Record) -> usize {
+pub(super) fn largest_size(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let own_parts = [RECORD_OVERHEAD, length(&record.key), length(&record.value)];
     let header_parts = record

@@ -15,6 +15,7 @@ mod topic;
 mod writer;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use truemirror_wire::encode::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
-use self::batch::Batcher;
+use self::batch::{Batcher, largest_size};
 use self::logs::LogBounds;
 use self::shifted::Originals;
 pub use self::topic::RescueTopic;
@@ -255,6 +256,31 @@ impl Rescue {
         let partition = TopicPartition::new(&self.parts.topic, index);
         let bounds = self.parts.read_bounds(&partition).await?;
         self.save(&partition, &bounds, from, pick).await
+    }
+
+    /// Saves the records at these `offsets` while they fit into `room`, and takes their bytes off it.
+    /// Returns the offset up to which the partition is saved.
+    #[doc(hidden)]
+    pub async fn save_within(
+        &self,
+        index: i32,
+        offsets: Range<i64>,
+        room: &mut u64,
+    ) -> Result<i64, RescueError> {
+        let mut saved_end = offsets.end;
+        let mut while_it_fits = |record: &Record| {
+            let size = u64::try_from(largest_size(record)).unwrap_or(u64::MAX);
+            if record.offset >= offsets.end || size > *room {
+                saved_end = saved_end.min(record.offset);
+                return Pick::Stop;
+            }
+            *room -= size;
+            Pick::Save
+        };
+
+        self.save_picked(index, offsets.start, &mut while_it_fits)
+            .await?;
+        Ok(saved_end)
     }
 
     /// Like [`Rescue::save_partition`], for each pair of a partition and its first offset. Saves

@@ -27,6 +27,7 @@ pub mod paths;
 pub mod reason_text;
 pub mod recode;
 pub mod records;
+pub mod rescue_record;
 pub mod sasl;
 pub mod schema;
 pub mod selection_record;

@@ -43,6 +43,7 @@ use crate::bounded::EncodeError;
 use crate::configs_record::{MismatchesFields, RetentionFields};
 use crate::differences_record::DifferencesFields;
 use crate::group_record::INHERITED;
+use crate::rescue_record::EarlyRescueFields;
 use crate::selection_record::SelectionFields;
 use crate::state_record::{self, StateRecordError, decode_fields, encode_fields};
 use crate::stop_record::StopFields;
@@ -61,7 +62,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 30] = [
+const KINDS: [NoteKind; 31] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -92,6 +93,7 @@ const KINDS: [NoteKind; 30] = [
     NoteKind::SourceRetention,
     NoteKind::ConfigMismatches,
     NoteKind::FailoverTime,
+    NoteKind::EarlyRescue,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -126,6 +128,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::SourceRetention => 85,
         NoteKind::ConfigMismatches => 86,
         NoteKind::FailoverTime => 87,
+        NoteKind::EarlyRescue => 88,
     }
 }
 
@@ -187,6 +190,7 @@ fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError
         Note::ConfigMismatches(mismatches) => {
             encode_fields(&MismatchesFields::of(mismatches)).map(Some)
         }
+        Note::EarlyRescue(rescue) => encode_fields(&EarlyRescueFields::of(rescue)).map(Some),
         _ => state_record::encode(&as_type_10(key, pack(note))).map(|(_, value)| value),
     }
 }
@@ -218,6 +222,10 @@ fn decode_value(
             let fields: MismatchesFields = decode_fields(type_id, value)?;
             Some(Note::ConfigMismatches(fields.into_note()))
         }
+        NoteKind::EarlyRescue => {
+            let fields: EarlyRescueFields = decode_fields(type_id, value)?;
+            Some(Note::EarlyRescue(fields.into_note()))
+        }
         _ => match state_record::decode(Some(key_of_type_10), Some(value))?.value {
             Some(StateValue::Group(GroupValue::Inherited(numbers))) => unpack(kind, numbers),
             _ => None,
@@ -239,6 +247,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         Note::Stop(_)
         | Note::Selection(_)
         | Note::Differences(_)
+        | Note::EarlyRescue(_)
         | Note::ConfigMismatches(_)
         | Note::SourceRetention(_) => return None,
         Note::Ended
@@ -296,6 +305,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Stop
         | NoteKind::Selection
         | NoteKind::Differences
+        | NoteKind::EarlyRescue
         | NoteKind::ConfigMismatches
         | NoteKind::SourceRetention => return None,
         NoteKind::Ended => Note::Ended,
@@ -392,6 +402,7 @@ mod tests {
     use std::time::Duration;
 
     use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+    use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
     use truemirror_domain::state_topic::retention::Retention;
     use truemirror_domain::state_topic::shard_record::ShardRecord;
     use truemirror_domain::state_topic::stop::{
@@ -511,6 +522,16 @@ mod tests {
         })
     }
 
+    fn early_rescues() -> [EarlyRescue; 3] {
+        [Fate::Undecided, Fate::Removed, Fate::Kept([(2, 6)].into())].map(|fate| EarlyRescue {
+            saved: [(2, 5..7)].into(),
+            bytes: 300,
+            obstacle: (fate == Fate::Undecided).then(|| "denied".into()),
+            fate,
+            ..EarlyRescue::new("t".into(), TopicId([1; 16]), 3)
+        })
+    }
+
     #[test]
     fn notes_keep_their_stored_numbers() {
         for (note, _, numbers) in examples() {
@@ -545,12 +566,16 @@ mod tests {
             cause: "rejected".into(),
             deletes_more: true,
         }]);
-        for (note, type_id) in numbered.chain(stops).chain([
-            (selection, 71),
-            (differences, 78),
-            (retention, 85),
-            (mismatches, 86),
-        ]) {
+        for (note, type_id) in numbered
+            .chain(stops)
+            .chain(early_rescues().map(|rescue| (Note::EarlyRescue(rescue), 88)))
+            .chain([
+                (selection, 71),
+                (differences, 78),
+                (retention, 85),
+                (mismatches, 86),
+            ])
+        {
             let key = note.kind().of(&"m".into(), &"t".into());
             for note in [None, Some(note)] {
                 let record = ShardRecord::Note(key.clone(), note);

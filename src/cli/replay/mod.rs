@@ -240,6 +240,7 @@ async fn add_jobs<'c>(
                 |job: &Job<'_>| job.replay.is_ok() && job.rescue.place.is_same(&other.place);
             siblings.push(Sibling {
                 place: other.place.clone(),
+                kept_from: clusters.kept_from(other),
                 goes_first: jobs.iter().any(replays_it),
             });
             if matches!(state, Handled::NotYet | Handled::Unknown) {
@@ -257,6 +258,7 @@ async fn add_jobs<'c>(
             rescue: place.clone(),
             route,
             siblings,
+            kept_from: clusters.kept_from(rescue),
             stops: clusters.stops(rescue),
             journal_replicas: config.state.replication_factor,
             on_doubt: if args.risk_old_values {
@@ -286,6 +288,11 @@ async fn handled(
     Ok(
         if journal.is_complete(&place.topic, place.topic_id, sum_of_ends) {
             Handled::Replayed
+        } else if clusters
+            .early_rescue(rescue)
+            .is_some_and(|early| early.is_redundant())
+        {
+            Handled::Redundant
         } else if clusters.is_acknowledged(rescue) {
             Handled::Acknowledged
         } else if journal.has_lost_progress(place, clusters.journal_id(rescue.side.other())) {

@@ -48,7 +48,7 @@ impl Row {
     const fn is_done(&self) -> bool {
         matches!(
             self.ending,
-            Ending::Replayed | Ending::LeftOut(LeftOut::Replayed)
+            Ending::Replayed | Ending::LeftOut(LeftOut::Replayed | LeftOut::Redundant)
         )
     }
 
@@ -179,7 +179,9 @@ impl Row {
 
         lines.extend(outcome.raced_keys.iter().map(raced_line));
         match &self.ending {
-            Ending::LeftOut(cause @ LeftOut::Replayed) => lines.push(cause.to_string()),
+            Ending::LeftOut(cause @ (LeftOut::Replayed | LeftOut::Redundant)) => {
+                lines.push(cause.to_string())
+            }
             Ending::LeftOut(cause) => lines.push(format!(
                 "skipped: {cause}\n  to replay it anyway, run: truemirror replay --topics {}",
                 self.rescue.topic

@@ -86,6 +86,8 @@ codes! {
     NotChecked = "not-checked",
     StatesUnread = "states-unread",
     RescueTopic = "rescue-topic",
+    RescuedEarly = "rescued-early",
+    RescueIncomplete = "rescue-incomplete",
     FenceRemoved = "fence-removed",
     WritesAfterStop = "writes-after-stop",
     SyncFailed = "sync-failed",

@@ -373,6 +373,8 @@ impl Code {
             | Self::FenceRemoved
             | Self::RecordsExpired
             | Self::RetentionRaised
+            | Self::RescuedEarly
+            | Self::RescueIncomplete
             | Self::ConfigNotRestored
             | Self::LessDurable => usual,
         }

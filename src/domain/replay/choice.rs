@@ -23,12 +23,15 @@ pub enum Handled {
     /// An operator has ended its task with `recover`.
     Acknowledged,
     Replayed,
+    /// Its records were rescued early, and have all stayed in their topic.
+    Redundant,
 }
 
 /// Why a replay sends nothing of a rescue topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeftOut {
     Replayed,
+    Redundant,
     Acknowledged,
     ProgressLost,
     Internal(Application),
@@ -40,6 +43,8 @@ impl fmt::Display for LeftOut {
             Self::Replayed => {
                 formatter.write_str("an earlier run has sent or skipped all of its records")
             }
+            Self::Redundant => formatter
+                .write_str("its records have stayed in their topic, so there is nothing to replay"),
             Self::Acknowledged => formatter
                 .write_str("an operator has dismissed it, and may have sent its records manually"),
             Self::ProgressLost => formatter.write_str(
@@ -71,6 +76,7 @@ const fn harm(application: Application) -> &'static str {
 pub fn left_out(topic: &str, selected_by: SelectedBy, handled: Handled) -> Option<LeftOut> {
     match (handled, selected_by) {
         (Handled::Replayed, _) => Some(LeftOut::Replayed),
+        (Handled::Redundant, _) => Some(LeftOut::Redundant),
         (_, SelectedBy::OwnName) | (Handled::NotYet, SelectedBy::TopicName) => None,
         (Handled::Unknown, _) => Some(LeftOut::ProgressLost),
         (Handled::Acknowledged, _) => Some(LeftOut::Acknowledged),

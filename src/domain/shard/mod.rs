@@ -7,6 +7,7 @@ mod acls;
 mod commands;
 mod configs;
 mod draft;
+mod early_rescues;
 mod epochs;
 mod fill_configs;
 mod finishes;

@@ -198,6 +198,7 @@ impl Draft<'_> {
         for key in keys_of_topic {
             self.put(key, None);
         }
+        self.end_early_rescues(&ended.mirror, &ended.topic, None);
         let is_finished = self.is_finished(&ended.mirror, &ended.topic);
         self.remove_notes(|key| {
             (&key.mirror, &key.topic) == (&ended.mirror, &ended.topic)

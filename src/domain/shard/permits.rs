@@ -113,6 +113,7 @@ impl Draft<'_> {
             .topic(mirror, topic)
             .is_some_and(|record| record.desired == DesiredState::Stopped);
         if is_stopped && self.note(&NoteKind::ActiveFrom.of(mirror, topic)).is_none() {
+            self.end_early_rescues(mirror, topic, Some(&log_starts));
             self.set_note(mirror, topic, Note::ActiveFrom(log_starts));
         }
     }

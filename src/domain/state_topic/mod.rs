@@ -5,6 +5,7 @@ pub mod commands;
 pub mod compaction;
 pub mod config_mismatch;
 pub mod differences;
+pub mod early_rescue;
 pub mod finished;
 pub mod group_records;
 pub mod late_start;

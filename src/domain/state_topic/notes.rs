@@ -9,6 +9,7 @@ use super::beginning::OldEnds;
 use super::compaction::Compaction;
 use super::config_mismatch::ConfigMismatch;
 use super::differences::NotedDifferences;
+use super::early_rescue::EarlyRescue;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
 use super::log_offsets::LogOffsets;
@@ -96,6 +97,8 @@ pub enum Note {
     ConfigMismatches(Vec<ConfigMismatch>),
     /// When the last failover began, by a broker's clock, in milliseconds since 1970.
     FailoverTime(i64),
+    /// A rescue that began before its repair was approved. The key has the name of the rescue topic.
+    EarlyRescue(EarlyRescue),
 }
 
 impl Note {
@@ -131,6 +134,7 @@ impl Note {
             Self::SourceRetention(_) => NoteKind::SourceRetention,
             Self::ConfigMismatches(_) => NoteKind::ConfigMismatches,
             Self::FailoverTime(_) => NoteKind::FailoverTime,
+            Self::EarlyRescue(_) => NoteKind::EarlyRescue,
         }
     }
 
@@ -243,6 +247,13 @@ impl Note {
             _ => None,
         }
     }
+
+    pub const fn early_rescue(&self) -> Option<&EarlyRescue> {
+        match self {
+            Self::EarlyRescue(rescue) => Some(rescue),
+            _ => None,
+        }
+    }
 }
 
 /// A [`Note`] without its value.
@@ -279,12 +290,13 @@ pub enum NoteKind {
     SourceRetention,
     ConfigMismatches,
     FailoverTime,
+    EarlyRescue,
 }
 
 impl NoteKind {
-    /// True if the note stays when its mirror is deleted, because a way back needs it.
+    /// True if the note stays when its mirror is deleted, because a failback or a replay needs it.
     pub const fn outlives_mirror(self) -> bool {
-        matches!(self, Self::LateStart | Self::Compacted)
+        matches!(self, Self::LateStart | Self::Compacted | Self::EarlyRescue)
     }
 
     /// True if the note stays when the other records of a finished topic are removed.

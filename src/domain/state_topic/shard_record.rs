@@ -7,7 +7,6 @@ use super::values::StateRecord;
 /// A record that a [`Shard`](crate::shard::Shard) applies. A new type of record is a variant of
 /// this enum, because [`StateRecord`] is released and cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "most records are states")]
 pub enum ShardRecord {
     State(StateRecord),
     /// `None` removes the note.

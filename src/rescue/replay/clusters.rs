@@ -13,6 +13,7 @@ use truemirror_domain::replay::active::direction_without_pair;
 use truemirror_domain::replay::doubts::RecordedStop;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::Scope;
+use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
@@ -53,6 +54,11 @@ pub enum Unwritable {
     Copy { cluster: Arc<str>, mirror: Arc<str> },
     #[error("the repair of the topic is still saving records; wait until it is MIRRORING")]
     RescueRuns,
+    #[error(
+        "these records may stay in their topic on {cluster}, whose repair is waiting for approval. \
+         To approve it first, or to keep the topic there, run: truemirror status"
+    )]
+    AwaitsApproval { cluster: Arc<str> },
 }
 
 /// A cluster with its state topic. A replay writes to the source too, so its connections translate
@@ -205,6 +211,17 @@ impl<'c> Clusters<'c> {
         self.states[rescue.side].is_acknowledged(&rescue.place.topic)
     }
 
+    pub fn early_rescue(&self, rescue: &RescueTopic) -> Option<EarlyRescue> {
+        self.states[rescue.side].early_rescue(&rescue.place.topic)
+    }
+
+    /// See [`EarlyRescue::kept_from`].
+    pub fn kept_from(&self, rescue: &RescueTopic) -> BTreeMap<i32, i64> {
+        self.early_rescue(rescue)
+            .map(|early| early.kept_from())
+            .unwrap_or_default()
+    }
+
     pub fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {
         let is_saving = |record: &TopicValue| {
             record.rescue_is_open
@@ -214,6 +231,15 @@ impl<'c> Clusters<'c> {
         let records = records_of(&self.states[rescue.side], &rescue.topic);
         if records.values().any(is_saving) {
             return Err(Unwritable::RescueRuns);
+        }
+
+        let topic_id = self.listed[rescue.side].listing.topic_id(&rescue.topic);
+        if self
+            .early_rescue(rescue)
+            .is_some_and(|early| early.is_undecided_in(topic_id))
+        {
+            let cluster = Arc::clone(&rescue.place.site.name);
+            return Err(Unwritable::AwaitsApproval { cluster });
         }
 
         let side = match self.direction(&rescue.topic) {

@@ -49,6 +49,8 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub struct Sibling {
     pub place: Place,
+    /// See [`Replay::kept_from`].
+    pub kept_from: BTreeMap<i32, i64>,
     /// This call replays it first.
     pub goes_first: bool,
 }
@@ -66,6 +68,9 @@ pub struct Replay {
     pub rescue: Place,
     pub route: Route,
     pub siblings: Vec<Sibling>,
+    /// By partition: the old offset from which the rescued records have stayed in their topic. They are
+    /// never sent, even if retention has removed them since.
+    pub kept_from: BTreeMap<i32, i64>,
     /// By partition, where the state topics have one.
     pub stops: BTreeMap<i32, RecordedStop>,
     /// The number of replicas of a new journal, if the cluster has so many brokers.
@@ -421,6 +426,7 @@ impl Replay {
                 index,
                 active: self.route.target.bounds(index).await?,
                 resume_at: partition.resume_at,
+                kept_from: self.kept_from.get(&index).copied().unwrap_or(i64::MAX),
                 sent_before: Replayed::at(active, all().filter(is_own_or_of_sibling)),
                 handled_runs: self.handled_runs_of_siblings(journal, index).await?,
                 lost_again: LostAgain::find(&transactions, &self.rescue, &partition.runs),
@@ -440,7 +446,12 @@ impl Replay {
         index: i32,
     ) -> Result<Vec<Run>, ReplayError> {
         let mut runs = Vec::new();
-        for Sibling { place, goes_first } in &self.siblings {
+        for Sibling {
+            place,
+            kept_from,
+            goes_first,
+        } in &self.siblings
+        {
             let handled_end = if *goes_first {
                 i64::MAX
             } else {
@@ -453,7 +464,11 @@ impl Replay {
 
             let bounds = place.bounds(index).await?;
             let positions = bounds.start.max(first_twin)..bounds.end.min(handled_end);
-            runs.extend(Run::all(&place.log(index), positions, |_| {}).await?);
+            let handled = Run::all(&place.log(index), positions, |_| {}).await?;
+
+            // No replay has sent the kept records, and a later repair can have removed them.
+            let kept_from = kept_from.get(&index).copied().unwrap_or(i64::MAX);
+            runs.extend(handled.into_iter().map(|run| run.below(kept_from)));
         }
         Ok(runs)
     }

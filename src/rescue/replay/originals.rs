@@ -100,6 +100,13 @@ impl Run {
         Ok(runs)
     }
 
+    /// This run, of which a [`Finder`] sees only the old offsets below `end`.
+    pub(super) fn below(mut self, end: i64) -> Self {
+        let last = end.saturating_sub(1).min(*self.old_offsets.end());
+        self.old_offsets = *self.old_offsets.start()..=last;
+        self
+    }
+
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.old_offsets.start() <= other.old_offsets.end()
             && other.old_offsets.start() <= self.old_offsets.end()
@@ -111,7 +118,8 @@ impl Run {
 }
 
 enum Haystack {
-    Rescue(RescueReader),
+    /// With the old offsets that count.
+    Rescue(RescueReader, RangeInclusive<i64>),
     /// A replayed record can land at the old offset of its twin, so such records do not count.
     Active(VisibleReader, Replayed),
 }
@@ -126,7 +134,7 @@ pub(super) struct Finder {
 impl Finder {
     pub(super) fn in_run(run: &Run) -> Self {
         Self {
-            haystack: Haystack::Rescue(run.read()),
+            haystack: Haystack::Rescue(run.read(), run.old_offsets.clone()),
             buffered: VecDeque::new(),
         }
     }
@@ -157,9 +165,11 @@ impl Finder {
 
     async fn read_more(&mut self) -> Result<Option<Vec<Record>>, ReplayError> {
         match &mut self.haystack {
-            Haystack::Rescue(reader) => {
+            Haystack::Rescue(reader, old_offsets) => {
                 let rescued = reader.next().await?;
-                Ok(rescued.map(|rescued| vec![rescued.original]))
+                let counted =
+                    rescued.filter(|rescued| old_offsets.contains(&rescued.original.offset));
+                Ok(counted.map(|rescued| vec![rescued.original]))
             }
             Haystack::Active(reader, replayed) => {
                 let Some(mut batch) = reader.next().await? else {

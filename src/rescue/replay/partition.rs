@@ -67,6 +67,8 @@ pub(super) struct PartitionReplay<'p, 'r> {
     pub(super) active: Bounds,
     /// Earlier calls have dealt with the rescue partition below this offset.
     pub(super) resume_at: i64,
+    /// The old offset from which the records have stayed in their topic.
+    pub(super) kept_from: i64,
     /// The records that replays have sent from this rescue topic and from its siblings.
     pub(super) sent_before: Replayed,
     /// The runs that a replay has dealt with, also those of other rescue topics.
@@ -115,7 +117,9 @@ impl PartitionReplay<'_, '_> {
             self.progress.count_handled();
 
             // The watch must also learn of the records that an earlier call has found in the log.
-            let is_there = twins.active.has(&original).await?;
+            // A kept record is newer than all records to send, so the watch counts it as a client's.
+            let is_kept = original.offset >= self.kept_from;
+            let is_there = !is_kept && twins.active.has(&original).await?;
             if is_there && let (Some(watch), Some(key)) = (&mut self.watch, &original.key) {
                 watch.keys.was_rescued(key, original.offset);
             }
@@ -124,7 +128,7 @@ impl PartitionReplay<'_, '_> {
             }
 
             self.note_origin(position, &original).await?;
-            let fate = if is_there {
+            let fate = if is_there || is_kept {
                 Fate::AlreadyThere
             } else {
                 self.fate_of_missing(&original, &mut twins).await?

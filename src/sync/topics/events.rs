@@ -36,6 +36,8 @@ pub(super) enum Event {
         succeeded: bool,
     },
     RoleChangesNoted,
+    /// The topics whose repair waits have had a pass of their early rescue.
+    RescuePassEnded,
     /// The sizes of the copies are measured. The next round repeats a measurement that has failed.
     Measured,
     /// The source's state topic is read to its end for the first time.

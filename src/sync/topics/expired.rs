@@ -2,6 +2,7 @@
 //! or rescued. Must not decide which offsets these are: `domain::failback::expired` does.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tracing::warn;
@@ -9,6 +10,7 @@ use truemirror_domain::failback::expired::expired_offsets;
 use truemirror_domain::failback::history::History;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::early_rescue::Fate;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::offsets::OffsetKind;
@@ -60,6 +62,30 @@ pub(super) async fn note_expired(
         let log_start = starts.get(&index).copied().unwrap_or(0);
         lost.extend(expired_offsets(last_turn, log_start).map(|offsets| (index, offsets)));
     }
+
+    for early in context
+        .states
+        .early_rescues(&context.mirror)
+        .await?
+        .values()
+    {
+        // The offsets of kept records belong to an earlier turn.
+        if early.topic_id == ids.destination && !matches!(early.fate, Fate::Kept(_)) {
+            for (index, offsets) in &mut lost {
+                *offsets = early.unsaved(*index, offsets.clone());
+            }
+        }
+    }
+    note_lost(context, topic, lost).await
+}
+
+/// Records that the destination has deleted these offsets, by partition.
+pub(super) async fn note_lost(
+    context: &Context,
+    topic: &Arc<str>,
+    mut lost: BTreeMap<i32, Range<i64>>,
+) -> Result<(), StepError> {
+    lost.retain(|_, offsets| !offsets.is_empty());
     if lost.is_empty() {
         return Ok(());
     }

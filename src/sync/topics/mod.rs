@@ -12,6 +12,7 @@ mod compaction;
 mod context;
 mod create;
 mod describe;
+mod early_rescue;
 mod endings;
 mod events;
 mod expired;
@@ -24,6 +25,7 @@ mod own_configs;
 mod permit;
 mod reasons;
 mod recreate;
+mod repair_facts;
 mod requests;
 mod rescue;
 mod restore;
@@ -43,6 +45,7 @@ mod topic;
 mod transactions;
 mod truncate;
 mod turns;
+mod waiting_repairs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,6 +88,7 @@ use self::steps::StepQueue;
 use self::table::TopicTable;
 use self::topic::{FollowUp, Topic, TopicEvent};
 use self::turns::{Admission, Turns};
+use self::waiting_repairs::WaitingRepairs;
 use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
@@ -181,6 +185,7 @@ struct TopicReconciler {
     failed_over: FailedOver,
     turns: Turns,
     role_changes: RoleChanges,
+    waiting_repairs: WaitingRepairs,
     endings: Endings,
     deletion: Deletion,
     schedule: Timers,
@@ -234,6 +239,7 @@ impl TopicReconciler {
             .with_origins(&context.upstream, &context.destination);
         Self {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
+            waiting_repairs: WaitingRepairs::new(mirror.refresh_interval),
             mirror,
             context,
             compared: options.compared,
@@ -433,6 +439,11 @@ impl TopicReconciler {
             Event::RoleChangesNoted => {
                 self.role_changes.on_written();
                 // Further notes can have become due meanwhile.
+                self.schedule.check_after(CHECK_PAUSE);
+            }
+            Event::RescuePassEnded => {
+                self.waiting_repairs.on_pass_ended();
+                // Further partitions can have begun to wait meanwhile.
                 self.schedule.check_after(CHECK_PAUSE);
             }
             Event::Measured => {}
@@ -730,6 +741,8 @@ impl TopicReconciler {
         if context.coordinates() {
             self.role_changes
                 .check(context, &self.topics, plan.as_ref(), &mut self.effects);
+            self.waiting_repairs
+                .check(context, &self.topics, &mut self.effects);
         }
         if plan.is_some_and(|plan| self.turns.check(context, plan, &mut self.effects)) {
             self.schedule.round_within(Duration::ZERO);

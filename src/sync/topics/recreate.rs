@@ -42,8 +42,10 @@ use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::expired::{Moment, note_expired};
 use super::hand_over::take_over;
+use super::own_configs;
 use super::permit::{Admitted, admit, prove_standby, use_permit};
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
+use super::repair_facts::RepairFacts;
 use super::rescue::{RescueScope, save_records};
 use super::restraint::{destination_ends, note_repair, restraint};
 use super::step_error::{NO_REPLICATION_FACTOR, RepairError, StepError, refused};
@@ -51,7 +53,6 @@ use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_o
 use super::truncate::{
     REMOVED, check_later_steps, foresee_truncation, give_partitions_back, truncate,
 };
-use super::{compaction, own_configs};
 use crate::jobs::polls::{PAUSES, Polls};
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process
@@ -175,27 +176,13 @@ async fn run_acts(
             continue;
         }
 
-        let source_began_at = context.ask_earlier(|earlier| {
-            earlier.source_began_at(topic, ids(copy.topic_id), count(&copy))
-        });
-        let subject = Subject {
-            settings: &context.settings,
-            clusters: BySide {
-                source: &context.source,
-                destination: &context.destination,
-            },
-            name: topic,
-            topics: BySide {
-                source: &at_source(context, topic, source_topic_id).await?,
-                destination: &copy,
-            },
-            states: &partitions,
-            common_records: history,
-            source_began_at: &source_began_at,
-            compaction: &compaction::notes(context, topic, ids(copy.topic_id)),
-            restored_configs: &record.restored_configs,
-            has_write_fence: false,
+        let original = at_source(context, topic, source_topic_id).await?;
+        let topics = BySide {
+            source: &original,
+            destination: &copy,
         };
+        let facts = RepairFacts::of(context, topic, topics);
+        let subject = facts.subject(&partitions, history, &record);
 
         let acted = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,

@@ -11,6 +11,8 @@ use tracing::info;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::early_rescue::{EarlyRescue, EarlyRescues};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
@@ -48,13 +50,10 @@ pub(super) async fn save_records(
     scope: RescueScope<'_>,
 ) -> Result<(), StepError> {
     let topic = subject.name;
-    let rescue_topic = choose_rescue_topic(context, subject, record).await?;
-    let parts = RescueParts {
-        replication_factor: subject.rescue_replication_factor().await?,
-        ..subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms)
-    };
+    let (RescueScope::Topic(starts) | RescueScope::From(starts)) = scope;
+    let rescue_topic = choose_rescue_topic(context, subject, record, starts).await?;
+    let rescue = open_rescue(context, subject, &rescue_topic).await?;
     let step_error = |error| rescue_error(context, topic, &rescue_topic, error);
-    let rescue = Rescue::new(parts).map_err(step_error)?;
 
     let goes_on = async {
         sleep(UNDER_WAY).await;
@@ -70,7 +69,7 @@ pub(super) async fn save_records(
     rescue.close().await;
 
     match saved.map_err(step_error)? {
-        // An earlier pass of a truncation has saved records.
+        // An early rescue, or an earlier pass of a truncation, has saved records.
         0 if at_destination(context, &rescue_topic).await?.is_some() => Ok(()),
         // Nothing was saved and no rescue topic exists, so its name need not stay recorded.
         0 => record_name(context, topic, None).await,
@@ -84,9 +83,21 @@ pub(super) async fn save_records(
     }
 }
 
+pub(super) async fn open_rescue(
+    context: &Context,
+    subject: &Subject<'_>,
+    rescue_topic: &Arc<str>,
+) -> Result<Rescue, StepError> {
+    let parts = RescueParts {
+        replication_factor: subject.rescue_replication_factor().await?,
+        ..subject.rescue_parts(Arc::clone(rescue_topic), context.wall_clock_ms)
+    };
+    Rescue::new(parts).map_err(|error| rescue_error(context, subject.name, rescue_topic, error))
+}
+
 /// A replay into a compacted topic needs these offsets to tell newer records from older ones. The
 /// rescued records do not show them, because the first lost offsets can be aborted or compacted.
-async fn record_failover_offsets(
+pub(super) async fn record_failover_offsets(
     context: &Context,
     subject: &Subject<'_>,
     rescue_topic: Arc<str>,
@@ -109,25 +120,73 @@ async fn record_failover_offsets(
     Ok(noting.await?)
 }
 
-/// The rescue topic of an interrupted rescue if it still fits, or else a new and recorded name.
+/// The rescue topic of an interrupted or an early rescue if it still fits, or else a new one. Its name
+/// is recorded.
 async fn choose_rescue_topic(
     context: &Context,
     subject: &Subject<'_>,
     record: &TopicValue,
+    starts: &[(i32, i64)],
 ) -> Result<Arc<str>, StepError> {
-    if let Some(name) = &record.rescue_topic {
-        // Partitions may have been added since the rescue was interrupted.
-        let existing = at_destination(context, name).await?;
-        if existing.is_none_or(|existing| count(&existing) >= count(subject.topics.destination)) {
-            return Ok(Arc::clone(name));
-        }
+    if let Some(name) = interrupted_rescue_topic(context, subject, record).await? {
+        return Ok(name);
     }
 
-    let (source, destination) = (context.source.leaders(), context.destination.leaders());
-    let existing = source.topics.keys().chain(destination.topics.keys());
-    let name = next_rescue_topic(subject.name, (context.wall_clock_ms)(), existing);
+    let copy = subject.topics.destination;
+    let rescues = context.states.early_rescues(&context.mirror).await?;
+    let early = rescues
+        .iter()
+        .find(|(_, early)| early.can_continue(copy.topic_id, count(copy)));
+    let name = match early {
+        Some((name, early)) if !begins_earlier(subject, starts, early).await? => Arc::clone(name),
+        _ => new_rescue_topic(context, subject.name, &rescues),
+    };
     record_name(context, subject.name, Some(Arc::clone(&name))).await?;
     Ok(name)
+}
+
+/// The recorded rescue topic, unless partitions have been added since its rescue was interrupted.
+pub(super) async fn interrupted_rescue_topic(
+    context: &Context,
+    subject: &Subject<'_>,
+    record: &TopicValue,
+) -> Result<Option<Arc<str>>, StepError> {
+    let Some(name) = &record.rescue_topic else {
+        return Ok(None);
+    };
+    let existing = at_destination(context, name).await?;
+    let fits =
+        existing.is_none_or(|existing| count(&existing) >= count(subject.topics.destination));
+    Ok(fits.then(|| Arc::clone(name)))
+}
+
+/// True if the repair must save records before those of the `early` rescue, for example because the
+/// source has lost more of its log. A rescue topic only continues after its last record.
+async fn begins_earlier(
+    subject: &Subject<'_>,
+    starts: &[(i32, i64)],
+    early: &EarlyRescue,
+) -> Result<bool, StepError> {
+    let logs = subject.ends(Side::Destination).await?;
+    Ok(starts.iter().any(|(index, start)| {
+        let both = early.saved.get(index).zip(logs.get(index));
+        both.is_some_and(|(saved, log)| log.log_start.max(*start) < saved.start)
+    }))
+}
+
+/// A name that sorts after all existing and all reserved rescue topics of `topic`.
+pub(super) fn new_rescue_topic(
+    context: &Context,
+    topic: &str,
+    reserved: &EarlyRescues,
+) -> Arc<str> {
+    let (source, destination) = (context.source.leaders(), context.destination.leaders());
+    let existing = source.topics.keys().chain(destination.topics.keys());
+    next_rescue_topic(
+        topic,
+        (context.wall_clock_ms)(),
+        existing.chain(reserved.keys()),
+    )
 }
 
 async fn save(rescue: &Rescue, scope: RescueScope<'_>) -> Result<u64, RescueError> {
@@ -149,7 +208,7 @@ async fn record_name(
 }
 
 /// Why the topic is not deleted yet, with the remedy.
-fn rescue_error(
+pub(super) fn rescue_error(
     context: &Context,
     topic: &str,
     rescue_topic: &str,

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | the destination becomes active | its log starts, below which the other cluster keeps records |
 //! | it returns after a failover | the permit for the log ends that it has then |
-//! | both logs are equal | the permit ends |
+//! | both logs are equal | the permit ends, and the records of an early rescue count as removed |
 //! | the source of a pair shows its state topic | the id of that topic, so that its loss shows |
 
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Plan, TopicPlan};
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::early_rescue::Fate;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::permit::Permit;
 use truemirror_domain::state_topic::short_id::ShortId;
@@ -40,6 +41,7 @@ struct DueNotes {
     activated: Vec<Arc<str>>,
     returned: Vec<Arc<str>>,
     used_permits: BTreeMap<Arc<str>, Permit>,
+    ended_rescues: Vec<Arc<str>>,
     other_state_topic: Option<ShortId>,
 }
 
@@ -59,6 +61,7 @@ impl RoleChanges {
         let mut due = DueNotes {
             activated: activated_topics(context, topics),
             used_permits: used_permits(context, topics),
+            ended_rescues: ended_rescues(context, topics),
             ..DueNotes::default()
         };
         if let Some((pairing, plan)) = context.pairing.as_ref().zip(plan) {
@@ -128,6 +131,22 @@ fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Pe
     permits
 }
 
+/// The topics with an undecided early rescue whose logs are equal now.
+fn ended_rescues(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
+    let model = context.states.model();
+    let rescues = model.note_values(NoteKind::EarlyRescue, &context.mirror, Note::early_rescue);
+    rescues
+        .into_values()
+        .filter(|rescue| rescue.fate == Fate::Undecided)
+        .map(|rescue| rescue.topic)
+        .filter(|name| {
+            topics
+                .get(name)
+                .is_some_and(|topic| topic.is_found_equal(context))
+        })
+        .collect()
+}
+
 /// The id of the source's state topic, if the note lacks it. An outdated note stays while it is the
 /// evidence that the source has lost its records of a topic.
 fn unnoted_state_topic(context: &Context, pairing: &Pairing, plan: &Plan) -> Option<ShortId> {
@@ -151,6 +170,12 @@ async fn write(context: &Context, due: DueNotes) -> Result<(), StepError> {
     let mirror = &context.mirror;
     if !due.used_permits.is_empty() {
         context.states.end_permits(mirror, due.used_permits).await?;
+    }
+    if !due.ended_rescues.is_empty() {
+        context
+            .states
+            .note_rescued_as_removed(mirror, due.ended_rescues)
+            .await?;
     }
     if let Some(id) = due.other_state_topic {
         context

@@ -244,6 +244,11 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
                 .inherit_commits(&context.mirror, Arc::clone(topic), ends.clone());
         inherited.await.map_err(StepError::from)?;
 
+        let removed = context
+            .states
+            .note_rescued_as_removed(&context.mirror, vec![Arc::clone(topic)]);
+        removed.await.map_err(StepError::from)?;
+
         for (partition, surplus) in &surpluses {
             warn!(
                 mirror = %context.mirror, %topic, partition, from_offset = surplus.from,

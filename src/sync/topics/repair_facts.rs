@@ -1,0 +1,66 @@
+//! Collects what a repair and a rescue must know about a topic. Must not send a request.
+
+use std::sync::Arc;
+
+use truemirror_domain::records::align::CommonRecords;
+use truemirror_domain::records::compaction::CompactionNotes;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_kafka::cluster::TopicMetadata;
+use truemirror_removal::Subject;
+
+use super::compaction;
+use super::context::Context;
+use super::describe::count;
+
+/// Owns the facts from the state topics that a [`Subject`] borrows.
+pub(super) struct RepairFacts<'f> {
+    context: &'f Context,
+    name: &'f Arc<str>,
+    topics: BySide<&'f TopicMetadata>,
+    source_began_at: OffsetsByPartition,
+    compaction: CompactionNotes,
+}
+
+impl<'f> RepairFacts<'f> {
+    pub(super) fn of(
+        context: &'f Context,
+        name: &'f Arc<str>,
+        topics: BySide<&'f TopicMetadata>,
+    ) -> Self {
+        let ids = topics.map(|topic| topic.topic_id);
+        let partitions = count(topics.destination);
+        Self {
+            context,
+            name,
+            topics,
+            source_began_at: context
+                .ask_earlier(|earlier| earlier.source_began_at(name, ids, partitions)),
+            compaction: compaction::notes(context, name, ids),
+        }
+    }
+
+    pub(super) fn subject(
+        &'f self,
+        states: &'f [(i32, PartitionValue)],
+        common_records: &'f [CommonRecords],
+        record: &'f TopicValue,
+    ) -> Subject<'f> {
+        Subject {
+            settings: &self.context.settings,
+            clusters: BySide {
+                source: &self.context.source,
+                destination: &self.context.destination,
+            },
+            name: self.name,
+            topics: self.topics,
+            states,
+            common_records,
+            source_began_at: &self.source_began_at,
+            compaction: &self.compaction,
+            restored_configs: &record.restored_configs,
+            has_write_fence: false,
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides when the topics whose repair waits for an operator get a pass of their early rescue. Must
+//! not read or save records: `early_rescue` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::types::TopicId;
+use truemirror_wire::reason_text::is_repair_given_up;
+
+use super::context::Context;
+use super::early_rescue::rescue_early;
+use super::events::{Effect, Effects, Event};
+use super::table::TopicTable;
+
+/// How soon a pass notices that an operator has decided. A repair waits longer before its own rescue.
+const DECISION_POLL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct WaitingTopic {
+    source_topic_id: TopicId,
+    partitions: Vec<i32>,
+}
+
+/// One pass runs at a time, so that the topics cannot exceed the limit of their mirror together.
+#[derive(Debug)]
+pub(super) struct WaitingRepairs {
+    refresh_interval: Duration,
+    is_running: bool,
+    /// The topics of the last pass.
+    topics: BTreeMap<Arc<str>, WaitingTopic>,
+    next_pass: Instant,
+}
+
+impl WaitingRepairs {
+    pub(super) fn new(refresh_interval: Duration) -> Self {
+        Self {
+            refresh_interval,
+            is_running: false,
+            topics: BTreeMap::new(),
+            next_pass: Instant::now(),
+        }
+    }
+
+    /// Starts a pass when a partition begins to wait, and after each metadata refresh. Only the
+    /// mirror's coordinator may call this.
+    pub(super) fn check(
+        &mut self,
+        context: &Arc<Context>,
+        table: &TopicTable,
+        effects: &mut Effects,
+    ) {
+        let settings = &context.settings;
+        if self.is_running || !settings.rescue || settings.on_divergence == OnDivergence::Fail {
+            return;
+        }
+
+        let waiting = context
+            .states
+            .model()
+            .waiting_repairs(&context.mirror)
+            .into_iter();
+        let topics: BTreeMap<_, _> = waiting
+            .filter_map(|(name, partitions)| {
+                let source_topic_id = table.get(&name)?.entry().source_topic_id;
+                Some((
+                    name,
+                    WaitingTopic {
+                        source_topic_id,
+                        partitions,
+                    },
+                ))
+            })
+            .collect();
+        let is_due = topics != self.topics || Instant::now() >= self.next_pass;
+        self.topics.clone_from(&topics);
+        if topics.is_empty() || !is_due {
+            return;
+        }
+
+        self.is_running = true;
+        let context = Arc::clone(context);
+        effects.push(Effect::run(async move {
+            for (name, topic) in topics {
+                Box::pin(rescue_until_decided(&context, &name, &topic)).await;
+            }
+            Event::RescuePassEnded
+        }));
+    }
+
+    pub(super) fn on_pass_ended(&mut self) {
+        self.is_running = false;
+        self.next_pass = Instant::now() + self.refresh_interval / 2;
+    }
+}
+
+/// A rescue may end at any moment, because its topic says how far it has come.
+async fn rescue_until_decided(context: &Context, name: &Arc<str>, topic: &WaitingTopic) {
+    let is_waiting = || {
+        let mut states = topic
+            .partitions
+            .iter()
+            .filter_map(|index| context.partition(name, *index));
+        context.coordinates()
+            && context.record(name).is_none_or(|record| record.is_copied())
+            && states.all(|value| is_repair_given_up(&value))
+    };
+    let decided = async {
+        while is_waiting() {
+            sleep(DECISION_POLL).await;
+        }
+    };
+
+    let outcome = tokio::select! {
+        biased;
+        () = decided => return,
+        outcome = rescue_early(context, name, topic.source_topic_id, &topic.partitions) => outcome,
+    };
+    if let Err(error) = outcome {
+        debug!(mirror = %context.mirror, topic = %name, error = error.text(), "early rescue postponed");
+    }
+}
