@@ -42,8 +42,10 @@ impl RescueParts {
         let kinds = [LogStart, LastStable, HighWatermark];
         let destination = LogEnds::new(&self.destination, Lane::Compare, timeout, kinds);
 
-        let responses = tokio::try_join!(source.of(partition), destination.of(partition));
-        let Ok((at_source, at_destination)) = responses else {
+        // In this order, a record that is mirrored meanwhile cannot seem to be missing on the source.
+        let at_destination = destination.of(partition).await;
+        let at_source = source.of(partition).await;
+        let (Ok(at_source), Ok(at_destination)) = (at_source, at_destination) else {
             self.source.request_refresh();
             self.destination.request_refresh();
             let partition = partition.clone();
