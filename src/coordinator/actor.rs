@@ -231,7 +231,7 @@ impl Actor {
             .into_iter()
             .map(|Decision(decide)| decide(&mut draft))
             .collect();
-        let failover_times = draft.missing_failover_times();
+        let failover_times = draft.due_failover_times();
         let records = draft.finish();
 
         if !records.is_empty() {

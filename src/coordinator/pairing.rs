@@ -489,7 +489,7 @@ impl Pairing {
         })
     }
 
-    /// When the pair's last failover of a topic began. If no broker has revealed that time, the
+    /// The time of the pair's last failover of a topic. If no broker has revealed that time, the
     /// clock of the host stands in: however wrong it is, it can only withhold an approval.
     pub fn failover_time_ms(&self, topic: &Arc<str>) -> Option<i64> {
         let there = self.upstream.model()?;

@@ -102,21 +102,23 @@ impl Draft<'_> {
         topics.into_keys().collect()
     }
 
-    /// The keys of the [`Note::FailoverTime`] that the running failovers of this draft still need.
+    /// The keys of the [`Note::FailoverTime`] for the failovers that this draft completes.
     #[doc(hidden)]
-    pub fn missing_failover_times(&self) -> Vec<NoteKey> {
-        let running = self.notes.iter().filter(|(_, note)| {
-            note.as_ref()
-                .and_then(Note::stop)
-                .is_some_and(|stop| stop.result.is_none())
-        });
-        running
-            .filter(|(key, _)| {
-                self.note(&NoteKind::Switched.of(&key.mirror, &key.topic))
-                    .is_none()
-            })
-            .map(|(key, _)| NoteKind::FailoverTime.of(&key.mirror, &key.topic))
-            .filter(|key| self.note(key).is_none())
+    pub fn due_failover_times(&self) -> Vec<NoteKey> {
+        let has_result = |note: Option<&Note>| {
+            note.and_then(Note::stop)
+                .is_some_and(|stop| stop.result.is_some())
+        };
+        let is_switched = |key: &NoteKey| {
+            self.note(&NoteKind::Switched.of(&key.mirror, &key.topic))
+                .is_some()
+        };
+
+        self.notes
+            .keys()
+            .filter(|key| has_result(self.note(key)) && !has_result(self.shard.notes.get(key)))
+            .filter(|key| !is_switched(key))
+            .map(|key| NoteKind::FailoverTime.of(&key.mirror, &key.topic))
             .collect()
     }
 

@@ -95,7 +95,7 @@ pub enum Note {
     /// The configs that the last stop could not give the source's values. Each stays until an operator
     /// changes or acknowledges it.
     ConfigMismatches(Vec<ConfigMismatch>),
-    /// When the last failover began, by a broker's clock, in milliseconds since 1970.
+    /// When the last failover ended, by a broker's clock, in milliseconds since 1970.
     FailoverTime(i64),
     /// A rescue that began before its repair was approved. The key has the name of the rescue topic.
     EarlyRescue(EarlyRescue),
