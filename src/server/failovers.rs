@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use truemirror_domain::shard::Refusal;
 use truemirror_readiness::{Finding, SwitchVerdict};
+use truemirror_wire::configs_record::MismatchesFields;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
@@ -171,8 +172,12 @@ impl MirrorService {
             ));
         }
 
+        let mut mismatches = self.states.model().config_mismatches(mirror);
         let notes = self.states.model().stop_notes(mirror).into_iter();
         let topics = notes.map(|(topic_name, note)| DescribedStop {
+            config_mismatches: MismatchesFields::of(
+                &mismatches.remove(&topic_name).unwrap_or_default(),
+            ),
             topic_name,
             stop: StopFields::of(&note),
         });

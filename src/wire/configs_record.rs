@@ -55,7 +55,7 @@ impl RetentionFields {
 }
 
 impl MismatchesFields {
-    pub(crate) fn of(mismatches: &[ConfigMismatch]) -> Self {
+    pub fn of(mismatches: &[ConfigMismatch]) -> Self {
         let configs = mismatches.iter().cloned().map(|mismatch| MismatchFields {
             key: mismatch.key,
             intended: mismatch.intended,
@@ -68,7 +68,7 @@ impl MismatchesFields {
         }
     }
 
-    pub(crate) fn into_note(self) -> Vec<ConfigMismatch> {
+    pub fn into_note(self) -> Vec<ConfigMismatch> {
         let mismatches = self.configs.into_iter().map(|fields| ConfigMismatch {
             key: fields.key,
             intended: fields.intended,

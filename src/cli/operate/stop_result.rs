@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::config_mismatch::{self, ConfigMismatch};
 use truemirror_domain::state_topic::stop::{Ending, SourceAtEnd, StopResult, StoppedPartition};
 use truemirror_domain::topics::applications::application_of;
 use truemirror_readiness::LossReport;
@@ -38,6 +39,7 @@ pub(super) struct Results {
     error: Option<String>,
     /// See [`Self::distrust_earlier`].
     may_be_outdated: bool,
+    config_mismatches: BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
 }
 
 /// One partition with its name.
@@ -112,6 +114,13 @@ impl Results {
             let name = described.topic_name;
             if !topics.contains(&name) {
                 continue;
+            }
+
+            let mismatches = described.config_mismatches.into_note();
+            if !mismatches.is_empty() {
+                results
+                    .config_mismatches
+                    .insert(Arc::clone(&name), mismatches);
             }
             match described.stop.into_note().result {
                 Some(result) => results.topics.extend([(name, result)]),
@@ -220,6 +229,9 @@ impl Results {
                  records: {error}\n  \
                  To see the result, run: truemirror status\n"
             ));
+        }
+        for warning in config_mismatch::warnings(&self.config_mismatches, destination) {
+            text.push_str(&format!("WARNING: {warning}\n"));
         }
 
         let short_topics = self.topics.values().filter(|result| result.falls_short());

@@ -1,5 +1,6 @@
 //! A config of a moved topic that does not have the source's value. Must not compare configs.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,4 +30,18 @@ impl fmt::Display for ConfigMismatch {
             "{key}={effective} instead of {intended} ({cause})"
         )
     }
+}
+
+/// The warnings of a switch or a failover that has moved these topics to `cluster`.
+pub fn warnings(by_topic: &BTreeMap<Arc<str>, Vec<ConfigMismatch>>, cluster: &str) -> Vec<String> {
+    const NAMED_TOPICS: usize = 5;
+
+    let warnings = by_topic.iter().take(NAMED_TOPICS).map(|(topic, mismatches)| {
+        let configs = Vec::from_iter(mismatches.iter().map(ToString::to_string)).join(", ");
+        format!(
+            "{topic} on {cluster} has {configs}; truemirror status shows all such topics and how \
+             to correct them"
+        )
+    });
+    warnings.collect()
 }

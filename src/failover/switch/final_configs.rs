@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
-use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_domain::state_topic::config_mismatch::{self, ConfigMismatch};
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::topics::cleaning::POLICY;
 use truemirror_kafka::cluster::Lane;
@@ -21,9 +21,6 @@ use super::context::Switcher;
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-/// The topics with a warning of their own. `status` shows all.
-const NAMED_TOPICS: usize = 5;
 
 impl Switcher {
     /// Aborts the switch if the destination does not respond, or if it would delete records that the
@@ -139,15 +136,6 @@ impl Switcher {
         let context = self.context();
         let mut by_topic = context.states.model().config_mismatches(&context.mirror);
         by_topic.retain(|topic, _| topics.binary_search(topic).is_ok());
-
-        let warnings = by_topic.iter().take(NAMED_TOPICS).map(|(topic, mismatches)| {
-            let configs = Vec::from_iter(mismatches.iter().map(ToString::to_string)).join(", ");
-            format!(
-                "{topic} on {} has {configs}; truemirror status shows all such topics and how to \
-                 correct them",
-                self.destination_name()
-            )
-        });
-        warnings.collect()
+        config_mismatch::warnings(&by_topic, self.destination_name())
     }
 }

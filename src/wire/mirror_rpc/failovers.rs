@@ -10,6 +10,7 @@ use truemirror_domain::failover::observation::{Observation, Observations};
 use truemirror_domain::failover::outside_positions::{OutsidePosition, Signs};
 use truemirror_domain::types::TopicPartition;
 
+use crate::configs_record::MismatchesFields;
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
 use crate::stop_record::{
@@ -90,6 +91,9 @@ wire_struct! {
     pub struct DescribedStop {
         topic_name: Arc<str> [0..],
         stop: StopFields [0..],
+    }
+    tagged {
+        0 => config_mismatches: MismatchesFields [0..],
     }
 }
 
