@@ -130,7 +130,7 @@ pub struct RescueParts {
     pub wall_clock_ms: fn() -> i64,
 }
 
-/// What a rescue does with a record that only the destination has.
+/// A rescue's decision about a record that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
     Save,

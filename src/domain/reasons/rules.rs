@@ -306,6 +306,10 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
+            Self::RescuedEarly => Rules {
+                in_check: InCheck::NoRow,
+                ..usual
+            },
 
             // Findings of a migration.
             Self::NotWritable | Self::OlderVersion | Self::StopRuns | Self::RetentionShortened => {
@@ -373,7 +377,6 @@ impl Code {
             | Self::FenceRemoved
             | Self::RecordsExpired
             | Self::RetentionRaised
-            | Self::RescuedEarly
             | Self::RescueIncomplete
             | Self::ConfigNotRestored
             | Self::LessDurable => usual,

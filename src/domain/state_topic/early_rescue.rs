@@ -1,6 +1,6 @@
 //! The progress of a rescue that runs while its repair waits for approval. Must not read a log.
 //!
-//! Nobody knows yet which cluster is right, so the rescued records may stay in their topic. A replay
+//! The direction of the topic may be wrong, so the rescued records may stay in it. A replay
 //! needs their [`Fate`] in order not to send them a second time.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub struct EarlyRescue {
     pub fate: Fate,
 }
 
-/// What has happened to the rescued records in their own topic.
+/// Whether the rescued records are still in their own topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
     Undecided,

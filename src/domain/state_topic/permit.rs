@@ -37,7 +37,7 @@ pub struct Approval {
 }
 
 impl Permit {
-    /// What this permit approves in the topic with this id. Timestamps only narrow an approval,
+    /// The approved records of the topic with this id. Timestamps only narrow an approval,
     /// because producers choose them.
     pub fn approval(&self, topic_id: TopicId, failover_time_ms: Option<i64>) -> Approval {
         let granted_at = failover_time_ms.filter(|_| self.grantor == Grantor::Failover);

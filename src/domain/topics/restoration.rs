@@ -15,7 +15,7 @@ const ASSUMED_RETENTION_MS: i64 = 604_800_000;
 /// By config: why the destination does not have its value.
 pub type Rejections = BTreeMap<Arc<str>, Arc<str>>;
 
-/// What the state topic has about the configs of a mirrored topic.
+/// The configs of a mirrored topic, as the state topic records them.
 #[derive(Clone, Debug)]
 pub struct RecordedConfigs {
     pub restored: Vec<ConfigChange>,

@@ -16,7 +16,7 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Plan, TopicPlan};
 use truemirror_domain::failback::snapshot::Link;
-use truemirror_domain::state_topic::early_rescue::Fate;
+use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::permit::Permit;
 use truemirror_domain::state_topic::short_id::ShortId;
@@ -135,15 +135,16 @@ fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Pe
 fn ended_rescues(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
     let model = context.states.model();
     let rescues = model.note_values(NoteKind::EarlyRescue, &context.mirror, Note::early_rescue);
+    let has_ended = |rescue: &EarlyRescue| {
+        let is_rescued = |index| rescue.saved.contains_key(&index);
+        let topic = topics.get(&rescue.topic);
+        rescue.fate == Fate::Undecided
+            && topic.is_some_and(|topic| topic.is_found_equal_in(context, is_rescued))
+    };
     rescues
         .into_values()
-        .filter(|rescue| rescue.fate == Fate::Undecided)
+        .filter(has_ended)
         .map(|rescue| rescue.topic)
-        .filter(|name| {
-            topics
-                .get(name)
-                .is_some_and(|topic| topic.is_found_equal(context))
-        })
         .collect()
 }
 

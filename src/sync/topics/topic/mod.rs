@@ -139,11 +139,20 @@ impl Topic {
     /// True if the owner of each partition has compared both logs and copies on. A resumed
     /// partition is MIRRORING before its comparison, so it proves nothing.
     pub(super) fn is_found_equal(&self, context: &Context) -> bool {
-        let is_equal = |value: PartitionValue| {
+        self.is_found_equal_in(context, |_| true)
+    }
+
+    /// Like [`Self::is_found_equal`], but a partition without the need for a proof may be a resumed one.
+    pub(super) fn is_found_equal_in(
+        &self,
+        context: &Context,
+        needs_proof: impl Fn(i32) -> bool,
+    ) -> bool {
+        let is_equal = |(index, value): (i32, PartitionValue)| {
             value.state == PartitionState::Mirroring
-                && value.previous_state != PartitionState::Paused
+                && (value.previous_state != PartitionState::Paused || !needs_proof(index))
         };
-        self.is_ready() && self.states(context).all(is_equal)
+        self.is_ready() && (0..).zip(self.states(context)).all(is_equal)
     }
 
     /// Queues a step. No other step of the topic may wait or run.
