@@ -2,18 +2,8 @@
 //! it is not active, and the other cluster must not lose them too.
 
 use super::play;
-use super::stage::{Stage, produce};
+use super::stage::{Stage, expire, log_of, produce};
 use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
-use crate::kafka::Kafka;
-use crate::kafka::log::Log;
-
-fn orders(cluster: &Kafka) -> Log {
-    cluster.state().partition("orders", 0).unwrap().log.clone()
-}
-
-fn expire_orders(cluster: &Kafka, end: i64) {
-    cluster.change(|state| state.partition("orders", 0).unwrap().log.expire(end));
-}
 
 #[test]
 fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
@@ -31,7 +21,7 @@ fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
         stage.east.start();
         stage.start(EAST).await;
         stage.operate(EAST, "failover --to east --yes").await;
-        expire_orders(&stage.west, 103);
+        expire(&stage.west, "orders", 103);
         stage.west.start();
         stage.start(WEST).await;
 
@@ -46,8 +36,11 @@ fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
             .operate(EAST, "start --mirror west-to-east --topics orders --yes")
             .await;
 
-        let copy = orders(&stage.east);
-        assert_eq!(copy.start()..copy.end(), 0..orders(&stage.west).end());
+        let copy = log_of(&stage.east, "orders");
+        assert_eq!(
+            copy.start()..copy.end(),
+            0..log_of(&stage.west, "orders").end()
+        );
         assert_eq!(copy.committed().len(), 100 + 5);
     });
 }
@@ -60,7 +53,7 @@ fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
         stage.kill(WEST).await;
         stage.west.state().delete_topic("__mirror_state");
 
-        expire_orders(&stage.east, 30);
+        expire(&stage.east, "orders", 30);
         stage.east.start();
         stage.start(WEST).await;
         stage.start(EAST).await;
@@ -84,7 +77,7 @@ fn first_records_that_the_active_cluster_has_are_no_loss_after_a_lost_state_topi
         lose_first_records_of_east_and_state_topic_of_west(stage).await;
 
         let status = stage.run(EAST, "status").await;
-        assert_eq!(orders(&stage.east).committed().len(), 100);
+        assert_eq!(log_of(&stage.east, "orders").committed().len(), 100);
         assert_eq!(status.exit_code, 0, "{}", status.stdout);
     });
 }
@@ -111,7 +104,7 @@ async fn lose_first_records_of_east_and_state_topic_of_west(stage: &mut Stage) {
     stage.operate(WEST, "failover --to west --yes").await;
     stage.kill(WEST).await;
     stage.west.state().delete_topic("__mirror_state");
-    expire_orders(&stage.east, 30);
+    expire(&stage.east, "orders", 30);
 
     stage.east.start();
     stage.start(WEST).await;

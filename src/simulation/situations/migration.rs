@@ -71,16 +71,6 @@ fn end_of(cluster: &Kafka, topic: &str) -> i64 {
     cluster.state().partition(topic, 0).unwrap().log.end()
 }
 
-async fn expect(stage: &Stage, host: Host, command: &str, exit_code: u8, words: &str) {
-    let printed = stage.run(host, command).await;
-    let text = printed.stdout + &printed.stderr;
-    assert!(
-        printed.exit_code == exit_code && text.contains(words),
-        "{command} exits with {}:\n{text}",
-        printed.exit_code
-    );
-}
-
 pub(super) async fn migration_by_one_mirror(stage: &mut Stage) {
     record_waves(stage, INTO_WEST).await;
 }
@@ -133,20 +123,20 @@ fn a_team_that_is_revoked_on_the_old_cluster_keeps_its_acls_on_the_new_one() {
         stage.settle().await;
 
         if host == WEST {
-            expect(stage, host, "status", 4, "[access-revoked]").await;
-            expect(
-                stage,
-                EAST,
-                "switch --to east --yes",
-                1,
-                "lost permissions on east",
-            )
-            .await;
+            stage.expect(host, "status", 4, "[access-revoked]").await;
+            stage
+                .expect(
+                    EAST,
+                    "switch --to east --yes",
+                    1,
+                    "lost permissions on east",
+                )
+                .await;
             stage
                 .operate(EAST, "finish --mirror west-to-east --topics orders --yes")
                 .await;
         }
-        expect(stage, host, "status", 0, "[acls-kept]").await;
+        stage.expect(host, "status", 0, "[acls-kept]").await;
         stage.operate(host, SECOND_WAVE).await;
         assert!(stage.west.state().acls.is_superset(&acls_of_team().into()));
     });
@@ -184,14 +174,14 @@ fn a_busy_group_takes_its_progress_in_the_copy_along() {
         stage.settle().await;
         stage.settle().await;
 
-        expect(
-            stage,
-            EAST,
-            "status",
-            0,
-            "the committed offset for orders-0 is 380 on east and 70 on west",
-        )
-        .await;
+        stage
+            .expect(
+                EAST,
+                "status",
+                0,
+                "the committed offset for orders-0 is 380 on east and 70 on west",
+            )
+            .await;
         stage.operate(WEST, SECOND_WAVE).await;
         assert_eq!([position(&stage.east), position(&stage.west)], [380, 380]);
     });
@@ -202,7 +192,9 @@ fn a_repeated_switch_carries_the_offsets_of_its_own_topics() {
     between_waves(async |stage, host| {
         for offset in [60, 90] {
             set_offset(&mut stage.east.state(), offset);
-            expect(stage, host, FIRST_WAVE, 0, "only syncs the offsets").await;
+            stage
+                .expect(host, FIRST_WAVE, 0, "only syncs the offsets")
+                .await;
             assert_eq!(position(&stage.west), offset);
         }
     });
@@ -230,14 +222,14 @@ fn a_reset_on_the_new_cluster_is_kept_and_named() {
         set_offset(&mut stage.east.state(), 90);
         set_offset(&mut stage.west.state(), 10);
 
-        expect(
-            stage,
-            host,
-            SECOND_WAVE,
-            0,
-            "group billing for orders are higher on east",
-        )
-        .await;
+        stage
+            .expect(
+                host,
+                SECOND_WAVE,
+                0,
+                "group billing for orders are higher on east",
+            )
+            .await;
         assert_eq!(position(&stage.west), 10);
     });
 }
@@ -246,20 +238,19 @@ fn a_reset_on_the_new_cluster_is_kept_and_named() {
 fn an_offset_in_late_records_is_carried_only_up_to_the_switch() {
     between_waves(async |stage, host| {
         produce(&stage.east, "orders", 3);
+        // Otherwise a reverse mirror may append the next records before it notices the late ones.
+        stage.settle().await;
         produce(&stage.west, "orders", 50);
         set_offset(&mut stage.east.state(), 103);
         stage.settle().await;
 
-        expect(stage, host, SECOND_WAVE, 0, "not known to be identical").await;
+        stage
+            .expect(host, SECOND_WAVE, 0, "not known to be identical")
+            .await;
         assert_eq!(position(&stage.west), 100);
-        expect(
-            stage,
-            host,
-            "finish --yes",
-            1,
-            "offsets 100 to 102 of orders-0",
-        )
-        .await;
+        stage
+            .expect(host, "finish --yes", 1, "offsets 100 to 102 of orders-0")
+            .await;
     });
 }
 
@@ -271,7 +262,7 @@ fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
         produce(&stage.east, "invoices", 5);
         stage.start(host).await;
 
-        expect(stage, host, "status", 0, "No action needed").await;
+        stage.expect(host, "status", 0, "No action needed").await;
         assert_eq!(
             [
                 end_of(&stage.east, "orders"),
@@ -281,7 +272,7 @@ fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
         );
         for verb in ["start", "switch", "failover"] {
             let command = format!("{verb} --mirror east-to-west --topics orders --yes");
-            expect(stage, host, &command, 1, "finish has ended").await;
+            stage.expect(host, &command, 1, "finish has ended").await;
         }
 
         stage.operate(host, "switch --to west --yes").await;
@@ -304,14 +295,14 @@ fn assert_is_left_on_west(stage: &Stage, end: i64) {
 #[test]
 fn finish_keeps_a_topic_that_has_not_moved_on_the_old_cluster() {
     between_waves(async |stage, host| {
-        expect(
-            stage,
-            host,
-            "finish --yes",
-            0,
-            "east stays active for 1 topic: invoices",
-        )
-        .await;
+        stage
+            .expect(
+                host,
+                "finish --yes",
+                0,
+                "east stays active for 1 topic: invoices",
+            )
+            .await;
         produce(&stage.east, "invoices", 5);
         stage.start(host).await;
 
@@ -337,7 +328,9 @@ fn a_process_that_dies_during_a_finish_changes_nothing_on_the_active_cluster() {
                 produce(&stage.west, "orders", 5);
                 stage.start_together(&[WEST, EAST]).await;
                 for site in [EAST, WEST] {
-                    expect(stage, site, "status", 0, "Finished  2 topics on west").await;
+                    stage
+                        .expect(site, "status", 0, "Finished  2 topics on west")
+                        .await;
                 }
                 assert_is_left_on_west(stage, 105);
             });
@@ -350,14 +343,20 @@ fn finish_waits_for_the_other_site_and_for_rescued_records() {
     play(async |stage| {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;
-        expect(stage, WEST, "finish --yes", 1, "east is unreachable").await;
+        stage
+            .expect(WEST, "finish --yes", 1, "east is unreachable")
+            .await;
 
         stage.east.start();
         stage.settle().await;
-        expect(stage, WEST, "finish --yes", 1, "is not running at east").await;
+        stage
+            .expect(WEST, "finish --yes", 1, "is not running at east")
+            .await;
 
         stage.start(EAST).await;
-        expect(stage, WEST, "finish --yes", 1, "have not been replayed yet").await;
+        stage
+            .expect(WEST, "finish --yes", 1, "have not been replayed yet")
+            .await;
     });
 }
 
@@ -370,7 +369,7 @@ fn a_topic_that_the_standby_excludes_leaves_status_green() {
         stage.operate(WEST, FIRST_WAVE).await;
 
         for site in [EAST, WEST] {
-            expect(stage, site, "status", 0, "[not-mirrored]").await;
+            stage.expect(site, "status", 0, "[not-mirrored]").await;
         }
     });
 }

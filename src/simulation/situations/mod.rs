@@ -6,12 +6,14 @@
 
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
+mod approval;
 mod commands;
 mod damage;
 mod deleted_copies;
 mod kept_records;
 mod migration;
 mod misplaced;
+mod moved_configs;
 mod stage;
 mod table;
 mod true_verdicts;

@@ -10,12 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use truemirror_app::Daemon;
 use truemirror_config::Config;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{Codec, TopicPartition};
 use truemirror_metrics::Metrics;
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
 
 use super::commands::{self, Printed};
+use crate::kafka::log::Log;
 use crate::kafka::{Commit, Configs, Kafka};
 
 /// Each step of a situation begins at a multiple of this time. So a step that becomes faster or
@@ -160,6 +162,24 @@ impl Stage {
         self.settle().await;
     }
 
+    /// Runs a command that must exit with this code and print these words.
+    pub(super) async fn expect(&self, host: Host, command: &str, exit_code: u8, words: &str) {
+        let printed = self.run(host, command).await;
+        let text = printed.stdout + &printed.stderr;
+        assert!(
+            printed.exit_code == exit_code && text.contains(words),
+            "{command} exits with {}:\n{text}",
+            printed.exit_code
+        );
+    }
+
+    /// True if `status` has a finding with this code.
+    pub(super) async fn has_finding(&self, host: Host, code: &str) -> bool {
+        assert!(Code::from_name(code).is_some(), "unknown code {code}");
+        let status = self.run(host, "status --json").await;
+        status.stdout.contains(&format!(r#""code": "{code}""#))
+    }
+
     /// Stores the text of a command.
     pub(super) async fn record(&mut self, host: Host, command: &str) {
         let entry = self.transcribe(host, command).await;
@@ -219,4 +239,14 @@ pub(super) fn produce(cluster: &Kafka, topic: &str, count: i64) {
         let batch = encode_batch(&records, 0, &BatchOptions::plain(Codec::None)).unwrap();
         state.partition(topic, 0).unwrap().log.append(&batch);
     });
+}
+
+/// A snapshot of partition 0.
+pub(super) fn log_of(cluster: &Kafka, topic: &str) -> Log {
+    cluster.state().partition(topic, 0).unwrap().log.clone()
+}
+
+/// Retention deletes the records of partition 0 below `end`.
+pub(super) fn expire(cluster: &Kafka, topic: &str, end: i64) {
+    cluster.change(|state| state.partition(topic, 0).unwrap().log.expire(end));
 }

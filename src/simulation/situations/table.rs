@@ -15,7 +15,7 @@ pub(super) const WEST: Host = Host {
 };
 
 /// The processes of one-way mirrors.
-const INTO_EAST: Host = Host {
+pub(super) const INTO_EAST: Host = Host {
     file: "into-east.toml",
     site: None,
 };

@@ -1,0 +1,178 @@
+//! Which repairs wait for approval, and what happens to their records in the meantime.
+
+use super::play;
+use super::stage::{Stage, expire, log_of, produce};
+use super::table::{
+    EAST, INTO_EAST, INTO_WEST, WEST, configuration, lose_east_and_fail_over, start_mirror,
+    start_pair,
+};
+use crate::kafka::Kafka;
+
+const RECREATE: &str = "policy.on_divergence = 'recreate'\n";
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// The number of records in each rescue topic.
+fn rescued(cluster: &Kafka) -> Vec<usize> {
+    let state = cluster.state();
+    let rescue_topics = state
+        .topics
+        .iter()
+        .filter(|(name, _)| name.contains(".diverged."));
+    rescue_topics
+        .map(|(_, topic)| topic.partitions[0].log.committed().len())
+        .collect()
+}
+
+/// east returns with 20 lost records, and with `late` records from minutes after the failover.
+async fn return_after_failover(stage: &mut Stage, late: i64) {
+    start_pair(stage).await;
+    lose_east_and_fail_over(stage).await;
+    if late > 0 {
+        produce(&stage.east, "orders", late);
+    }
+    stage.east.start();
+    stage.start(EAST).await;
+}
+
+#[test]
+fn a_failover_approves_only_earlier_records_whatever_the_clock_of_the_host_says() {
+    for brokers_behind_ms in [-3 * HOUR_MS, 3 * HOUR_MS] {
+        for (late, end_on_east) in [(0, 105), (1, 121)] {
+            play(async |stage| {
+                stage.east.state().clock_behind_ms = brokers_behind_ms;
+                stage.west.state().clock_behind_ms = brokers_behind_ms;
+                return_after_failover(stage, late).await;
+
+                assert_eq!(
+                    log_of(&stage.east, "orders").end(),
+                    end_on_east,
+                    "{brokers_behind_ms}"
+                );
+            });
+        }
+    }
+}
+
+#[test]
+fn waiting_records_survive_the_retention_of_the_standby_in_one_rescue_topic() {
+    play(async |stage| {
+        return_after_failover(stage, 1).await;
+        assert_eq!(rescued(&stage.east), [21]);
+
+        produce(&stage.east, "orders", 2);
+        stage.start(EAST).await;
+        expire(&stage.east, "orders", 122);
+        produce(&stage.east, "orders", 4);
+        stage.operate(EAST, "recover --topics orders --yes").await;
+
+        assert_eq!(rescued(&stage.east), [27]);
+        assert_eq!(log_of(&stage.east, "orders").end(), 105);
+        assert!(stage.has_finding(EAST, "rescue-topic").await);
+        assert!(!stage.has_finding(EAST, "records-expired").await);
+    });
+}
+
+#[test]
+fn a_deleted_rescue_topic_is_written_again_from_its_first_record() {
+    play(async |stage| {
+        return_after_failover(stage, 1).await;
+        stage
+            .east
+            .state()
+            .topics
+            .retain(|name, _| !name.contains(".diverged."));
+        produce(&stage.east, "orders", 2);
+        stage.settle().await;
+
+        assert_eq!(rescued(&stage.east), [23]);
+    });
+}
+
+#[test]
+fn stray_records_below_the_log_start_of_the_active_cluster_are_not_trimmed() {
+    for is_found_before in [true, false] {
+        play(async |stage| {
+            start_pair(stage).await;
+            if !is_found_before {
+                stage.kill(WEST).await;
+            }
+            produce(&stage.west, "orders", 5);
+            stage.settle().await;
+            produce(&stage.east, "orders", 500);
+            expire(&stage.east, "orders", 550);
+
+            stage.start(WEST).await;
+            assert_eq!(log_of(&stage.west, "orders").committed().len(), 105);
+
+            produce(&stage.west, "orders", 20);
+            stage.operate(WEST, "recover --topics orders --yes").await;
+            assert_eq!(rescued(&stage.west), [25]);
+            assert_eq!(log_of(&stage.west, "orders").end(), 600);
+        });
+    }
+}
+
+#[test]
+fn an_early_rescue_in_the_wrong_direction_leaves_nothing_to_do() {
+    play(async |stage| {
+        start_pair(stage).await;
+        produce(&stage.west, "orders", 5);
+        stage.settle().await;
+        assert!(stage.has_finding(WEST, "rescued-early").await);
+        assert!(!stage.has_finding(WEST, "rescue-topic").await);
+
+        stage.operate(WEST, "failover --to west --yes").await;
+        assert_eq!(log_of(&stage.east, "orders").end(), 105);
+        stage.operate(WEST, "status").await;
+    });
+}
+
+#[test]
+fn a_switch_approves_nothing_for_the_reverse_of_a_one_way_mirror() {
+    for pair in ["pair = 'east-to-west'\n", ""] {
+        play(async |stage| {
+            start_mirror(stage, "").await;
+            stage.operate(INTO_WEST, "switch --all --yes").await;
+            stage.kill(INTO_WEST).await;
+            // The timestamps of these records do not show that they are late.
+            stage.east.state().clock_behind_ms = HOUR_MS / 2;
+            produce(&stage.east, "orders", 3);
+
+            stage.configure(
+                INTO_EAST,
+                &(configuration(&stage.west, &stage.east) + pair + RECREATE),
+            );
+            stage.start(INTO_EAST).await;
+            assert_eq!(log_of(&stage.east, "orders").end(), 103, "{pair}");
+
+            stage
+                .operate(INTO_EAST, "recover --topics orders --yes")
+                .await;
+            assert_eq!(log_of(&stage.east, "orders").end(), 100, "{pair}");
+            assert_eq!(rescued(&stage.east), [3]);
+        });
+    }
+}
+
+#[test]
+fn a_one_way_mirror_with_moved_topics_lets_the_operator_keep_or_repair_a_topic() {
+    let keep = "failover --mirror east-to-west --topics invoices";
+    let repair = "recover --mirror east-to-west --topics invoices";
+    for (policy, command, end) in [("", keep, 65), (RECREATE, keep, 65), (RECREATE, repair, 40)] {
+        play(async |stage| {
+            start_mirror(stage, policy).await;
+            stage
+                .operate(INTO_WEST, "switch --topics orders --yes")
+                .await;
+            produce(&stage.west, "invoices", 25);
+            stage.settle().await;
+            assert_eq!(log_of(&stage.west, "invoices").end(), 65);
+
+            stage.expect(INTO_WEST, "status", 1, command).await;
+            stage.operate(INTO_WEST, &format!("{command} --yes")).await;
+            assert_eq!(log_of(&stage.west, "invoices").end(), end);
+            assert!(!stage.has_finding(INTO_WEST, "partition-failed").await);
+        });
+    }
+}

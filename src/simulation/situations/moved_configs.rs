@@ -1,0 +1,175 @@
+//! Switches and failovers between clusters whose defaults and policies differ.
+
+use super::play;
+use super::stage::{Stage, expire, log_of, produce};
+use super::table::{EAST, WEST, configure_pair, start_pair};
+use crate::kafka::Kafka;
+use crate::kafka::defaults::LogRetention;
+
+const DAY: &str = "86400000";
+const WEEK: &str = "604800000";
+
+fn config(cluster: &Kafka, key: &str) -> String {
+    cluster.state().config("orders", key).to_owned()
+}
+
+fn set(cluster: &Kafka, key: &str, value: &str) {
+    let mut state = cluster.state();
+    let configs = &mut state.topics.get_mut("orders").unwrap().configs;
+    configs.insert(key.into(), value.into());
+}
+
+#[test]
+fn a_switch_there_and_back_keeps_a_retention_that_is_set_in_hours() {
+    play(async |stage| {
+        stage
+            .west
+            .state()
+            .set_log_retention(LogRetention::Hours(24));
+        start_pair(stage).await;
+
+        stage.operate(WEST, "switch --to west --yes").await;
+        assert_eq!(config(&stage.west, "retention.ms"), WEEK);
+        stage.operate(EAST, "switch --to east --yes").await;
+        assert_eq!(config(&stage.east, "retention.ms"), WEEK);
+    });
+}
+
+#[test]
+fn a_failover_keeps_the_retention_although_the_default_has_changed_during_the_outage() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.east.kill().await;
+        stage
+            .west
+            .state()
+            .set_log_retention(LogRetention::Minutes(60));
+
+        stage.operate(WEST, "failover --to west --yes").await;
+        assert_eq!(config(&stage.west, "retention.ms"), WEEK);
+    });
+}
+
+async fn mirror_compacted_topic_under_fixed_policy(stage: &mut Stage) {
+    set(&stage.east, "cleanup.policy", "compact");
+    stage.west.state().fixed_configs.insert("cleanup.policy");
+    start_pair(stage).await;
+}
+
+#[test]
+fn a_switch_is_aborted_if_a_rejected_policy_would_delete_records() {
+    play(async |stage| {
+        mirror_compacted_topic_under_fixed_policy(stage).await;
+
+        let remedy = "--add-config retention.ms=-1,retention.bytes=-1";
+        stage
+            .expect(WEST, "switch --to west --yes", 1, remedy)
+            .await;
+        produce(&stage.east, "orders", 1);
+        stage.settle().await;
+        assert_eq!(log_of(&stage.west, "orders").end(), 101);
+
+        set(&stage.east, "retention.ms", "-1");
+        stage
+            .expect(
+                WEST,
+                "switch --to west --yes",
+                0,
+                "cleanup.policy=compact,delete",
+            )
+            .await;
+    });
+}
+
+#[test]
+fn a_failover_restores_no_retention_without_its_policy() {
+    play(async |stage| {
+        mirror_compacted_topic_under_fixed_policy(stage).await;
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+
+        stage
+            .expect(
+                WEST,
+                "failover --to west --yes",
+                0,
+                "retention.ms=-1 instead of 604800000",
+            )
+            .await;
+        assert_eq!(config(&stage.west, "retention.ms"), "-1");
+        assert!(stage.has_finding(WEST, "config-not-restored").await);
+
+        // The values that west was left with are not those of the topic's owner.
+        stage.east.start();
+        stage.start(EAST).await;
+        stage.operate(EAST, "switch --to east --yes").await;
+        assert_eq!(config(&stage.east, "cleanup.policy"), "compact");
+        assert_eq!(config(&stage.east, "retention.ms"), WEEK);
+    });
+}
+
+#[test]
+fn a_harmless_rejection_is_reported_until_an_operator_sets_the_value() {
+    play(async |stage| {
+        set(&stage.east, "compression.type", "zstd");
+        start_pair(stage).await;
+        stage.west.state().fixed_configs.insert("compression.type");
+
+        stage.operate(WEST, "switch --to west --yes").await;
+        assert_eq!(config(&stage.west, "retention.ms"), WEEK);
+        stage
+            .expect(WEST, "status", 4, "--add-config 'compression.type=zstd'")
+            .await;
+
+        set(&stage.west, "compression.type", "zstd");
+        stage.settle().await;
+        stage.operate(WEST, "status").await;
+    });
+}
+
+#[test]
+fn the_old_cluster_follows_a_shorter_retention_only_after_an_operator_has_decided() {
+    for is_accepted in [true, false] {
+        play(async |stage| {
+            stage
+                .west
+                .state()
+                .set_log_retention(LogRetention::Hours(24));
+            configure_pair(stage, "topics.config_exclude = ['retention.ms']");
+            stage.start_together(&[WEST, EAST]).await;
+            stage.operate(WEST, "switch --to west --yes").await;
+            assert_eq!(config(&stage.west, "retention.ms"), DAY);
+
+            expire(&stage.west, "orders", 60);
+            stage.start(EAST).await;
+            stage.settle().await;
+            assert!(stage.has_finding(EAST, "retention-shortened").await);
+            assert_eq!(log_of(&stage.east, "orders").start(), 0);
+
+            if is_accepted {
+                stage
+                    .operate(WEST, "recover --mirror east-to-west --topics orders --yes")
+                    .await;
+            } else {
+                set(&stage.west, "retention.ms", WEEK);
+            }
+            stage.settle().await;
+            stage.settle().await;
+            assert_eq!(log_of(&stage.east, "orders").start(), 60);
+        });
+    }
+}
+
+#[test]
+fn a_tiered_log_gets_room_for_a_filler_at_each_offset() {
+    for (is_tiered, limit) in [("false", "100000"), ("true", "107800")] {
+        play(async |stage| {
+            set(&stage.east, "retention.bytes", "100000");
+            start_pair(stage).await;
+            set(&stage.west, "remote.storage.enable", is_tiered);
+
+            stage.operate(WEST, "switch --to west --yes").await;
+            assert_eq!(config(&stage.west, "retention.bytes"), limit);
+        });
+    }
+}
