@@ -17,6 +17,21 @@ LOGIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required
 USERS = ("admin", "application", "truemirror", "mirrormaker")
 ROUND_TRIP_SECONDS = 0.02
 
+# Real clusters never have the same defaults.
+TOPIC_DEFAULTS = {
+    "east": """
+log.retention.hours=168
+""",
+    "west": """
+log.retention.minutes=1440
+message.max.bytes=800000
+log.message.timestamp.type=LogAppendTime
+compression.type=lz4
+num.partitions=3
+auto.create.topics.enable=true
+""",
+}
+
 
 class Site:
     def __init__(self, name: str, brokers: int, kafka: Path, clients: Resident, directory: Path) -> None:
@@ -24,8 +39,8 @@ class Site:
         self.clients = clients
         self.brokers = range(1, brokers + 1)
         self.links = [Link(ROUND_TRIP_SECONDS) for _ in self.brokers]
-        self.cluster = Cluster(name, brokers, kafka, directory, broker_settings(brokers), links=self.links, heap="384m", sasl=True,
-                               jvm=[*jvm.OPTIONS, f"-XX:SharedArchiveFile={kafka}/broker.jsa"])
+        self.cluster = Cluster(name, brokers, kafka, directory, broker_settings(brokers) + TOPIC_DEFAULTS[name], links=self.links,
+                               heap="384m", sasl=True, jvm=[*jvm.OPTIONS, f"-XX:SharedArchiveFile={kafka}/broker.jsa"])
 
         self.local_servers = addresses(self.cluster.sasl_ports)
         self.remote_servers = addresses(link.port for link in self.links)
