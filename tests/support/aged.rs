@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::ends::look;
 use super::kafka::KafkaCluster;
-use super::poll_until;
+use crate::eventually;
 
 /// The log of each partition of an old topic. Every record has a key of its own, so a cleaner
 /// removes none.
@@ -84,12 +84,11 @@ pub async fn age(cluster: &KafkaCluster, topics: &[(&str, OldLog)]) {
     cluster.start_again(1);
     cluster.wait_ready().await;
     for (topic, log) in topics {
-        poll_until("the broker shows the old log", async || {
-            let found = look(&cluster.direct_bootstrap(), topic, "read_committed").await?;
-            let is_old = found.values().all(|ends| *ends == (log.start, log.end()));
-            is_old.then_some(()).ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
+        eventually!(
+            "the broker shows the old log",
+            [found = look(&cluster.direct_bootstrap(), topic, "read_committed").await?],
+            found.values().all(|ends| *ends == (log.start, log.end()))
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -14,8 +14,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::kafka::{is_shared, own_names};
 use super::settings::Settings;
 use super::{HANG, poll_until, process};
+use crate::eventually;
 
 /// A running daemon. Dropping it kills it; its directory stays when the test panics.
 #[derive(Debug)]
@@ -84,9 +86,10 @@ pub fn verified(config: &str) -> String {
 
 /// The usual configuration: one mirror of `topics` (a TOML list of patterns is made of them), all
 /// ports chosen by the kernel, and short intervals. `extra` is TOML that comes behind, for example
-/// another table.
+/// another table. On a shared cluster it selects only the test's own groups, unless `extra` selects
+/// others.
 pub fn config(source: &str, destination: &str, topics: &[&str], extra: &str) -> String {
-    format!(
+    let file = format!(
         r#"[destination]
 bootstrap_servers = {destination}
 
@@ -115,7 +118,12 @@ max = "1s"
         state = state_topic(topics),
         destination = list(destination.split(',')),
         mirror = another_mirror("test", source, topics),
-    )
+    );
+
+    if is_shared(source) && !file.has("mirror.groups.include") {
+        return file.set_list("mirror.groups.include", &[&own_names()]);
+    }
+    file
 }
 
 /// The state topic of daemons that mirror these topics: many share a cluster in the tests, and
@@ -193,6 +201,21 @@ impl Daemon {
                 .ok_or_else(|| format!("{:#?}", self.warnings()))
         })
         .await;
+    }
+
+    /// Fails if a line has this code, field or phrase.
+    #[track_caller]
+    pub fn assert_never_logged(&self, words: &str) {
+        assert_eq!(self.log_lines_with(&[known(words)]), [""; 0]);
+    }
+
+    /// Fails if a partition has become FAILED. Only such a line says when it is retried.
+    #[track_caller]
+    pub fn assert_no_partition_failed(&self) {
+        assert_eq!(
+            self.log_lines_with(&["partition=", known("retry_in")]),
+            [""; 0]
+        );
     }
 
     /// Warnings and errors so far, but for those that are said with reason of a cluster that has
@@ -315,13 +338,11 @@ impl Daemon {
     /// Waits until the only series that fits has this value. Gauges are renewed later than the
     /// status and the log.
     pub async fn wait_metric(&mut self, name: &str, labels: &[(&str, &str)], wanted: f64) {
-        poll_until(&format!("{name} is {wanted}"), async || {
-            let found = series(&self.metrics().await?, name, labels);
-            (found == [wanted])
-                .then_some(())
-                .ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
+        eventually!(
+            &format!("{name} is {wanted}"),
+            [found = series(&self.metrics().await?, name, labels)],
+            found == [wanted]
+        );
     }
 
     /// The sum of all series that fit, 0 when there are none.
@@ -478,3 +499,17 @@ const START_MARK: &str = "---- start";
 /// The environment of a daemon that keeps the log line of each partition: any level `debug` ends
 /// the counting of bursts.
 pub const ALL_LINES: &[(&str, &str)] = &[("RUST_LOG", "info,tests=debug")];
+
+/// For a check that the program has not printed a code, a log field or a phrase. Fails if the program
+/// does not contain these words at all, because the check would then always pass.
+#[track_caller]
+pub fn known(words: &str) -> &str {
+    let search = Command::new("grep")
+        .args(["-qaF", "--", words, &program()])
+        .status();
+    assert!(
+        search.unwrap().success(),
+        "truemirror no longer prints {words:?}"
+    );
+    words
+}

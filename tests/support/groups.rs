@@ -29,6 +29,7 @@ use tokio::time::timeout;
 
 use super::kafka::KafkaCluster;
 use super::{HANG, client, poll_until};
+use crate::eventually;
 
 fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.into()))
@@ -133,13 +134,11 @@ pub async fn offset(
 
 /// Waits until a group has this offset.
 pub async fn wait_offset(cluster: &KafkaCluster, group: &str, topic: &str, wanted: i64) {
-    poll_until("the group's offset arrives", async || {
-        let found = offset(cluster, group, topic, 0).await;
-        (found == Some(wanted))
-            .then_some(())
-            .ok_or_else(|| format!("{group} has {found:?} and not {wanted}"))
-    })
-    .await;
+    eventually!(
+        "the group's offset arrives",
+        [found = offset(cluster, group, topic, 0).await],
+        found == Some(wanted)
+    );
 }
 
 /// A member of a group that reads a topic, of the classic protocol or the newer one ("consumer"),
@@ -159,12 +158,14 @@ pub async fn member(
         .create()
         .unwrap();
     consumer.subscribe(&[topic]).unwrap();
-    poll_until("the member has its partitions", async || {
-        let _record = consumer.poll(Duration::ZERO);
-        let has = consumer.assignment().unwrap().count();
-        (has > 0).then_some(()).ok_or_else(|| "none yet".into())
-    })
-    .await;
+    eventually!(
+        "the member has its partitions",
+        [
+            _record = consumer.poll(Duration::ZERO),
+            has = consumer.assignment().unwrap().count()
+        ],
+        has > 0
+    );
     consumer
 }
 
@@ -197,13 +198,11 @@ pub async fn share_group(cluster: &KafkaCluster, group: &str, topic: &str) {
             .with_subscribed_topic_names(topics)
     };
     for member_epoch in [0, -1] {
-        poll_until("the share group is there", async || {
-            let answer = at_coordinator(cluster, group, 1, &beat(member_epoch)).await?;
-            (answer.error_code == 0)
-                .then_some(())
-                .ok_or_else(|| format!("{answer:?}"))
-        })
-        .await;
+        eventually!(
+            "the share group is there",
+            [answer = at_coordinator(cluster, group, 1, &beat(member_epoch)).await?],
+            answer.error_code == 0
+        );
     }
 }
 
@@ -246,13 +245,11 @@ pub async fn share_offset(cluster: &KafkaCluster, group: &str, topic: &str) -> R
 
 /// Waits until a share group has this start offset in partition 0.
 pub async fn wait_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, wanted: i64) {
-    poll_until("the start offset arrives", async || {
-        let found = share_offset(cluster, group, topic).await;
-        (found == Ok(wanted))
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "the start offset arrives",
+        [found = share_offset(cluster, group, topic).await],
+        found == Ok(wanted)
+    );
 }
 
 /// A member of a share group takes the available records of partition 0, accepts those in

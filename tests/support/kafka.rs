@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -45,6 +46,10 @@ pub const CONTROLLER_ID: i32 = 100;
 /// The error code of a controller that is slow; what was asked for may have been done.
 pub const REQUEST_TIMED_OUT: i16 = 7;
 
+/// The default `retention.ms` of the usual source and the usual destination.
+pub const SOURCE_RETENTION: &str = "3153600000000";
+pub const DESTINATION_RETENTION: &str = "2522880000000";
+
 /// The options of a test cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
@@ -77,6 +82,8 @@ pub struct ClusterOptions {
     /// Heap of a broker.
     pub heap_mib: u32,
     pub java_options: Vec<String>,
+    /// [`KafkaCluster::create_topic`] sets these configs, unless the test chooses other values.
+    pub topic_overrides: &'static [(&'static str, &'static str)],
 }
 
 impl ClusterOptions {
@@ -97,6 +104,7 @@ impl ClusterOptions {
             application_listener: false,
             heap_mib: 320,
             java_options: Vec::new(),
+            topic_overrides: &[],
         }
     }
 
@@ -125,6 +133,34 @@ impl ClusterOptions {
         self.separate_controller = true;
         self.zookeeper = true;
         self
+    }
+
+    /// The broker defaults of the usual source. Its retention is so long because the test records with
+    /// fixed timestamps are old.
+    pub fn with_source_defaults(self) -> Self {
+        self.with("log.retention.hours", "876000")
+    }
+
+    /// The broker defaults of the usual destination. Each of them differs from that of the source.
+    pub fn with_destination_defaults(mut self) -> Self {
+        // A test that builds a log here by hand needs its batches as it has produced them. The topics
+        // that truemirror creates get the defaults.
+        self.topic_overrides = &[
+            ("compression.type", "producer"),
+            ("max.message.bytes", "1048588"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
+
+        self.with("log.retention.minutes", "42048000")
+            .with("message.max.bytes", "800000")
+            .with("log.message.timestamp.type", "LogAppendTime")
+            .with("compression.type", "lz4")
+            .with("num.partitions", "3")
+            .with("auto.create.topics.enable", "true")
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.server_properties.iter().any(|(name, _)| name == key)
     }
 
     /// The same behind a proxy.
@@ -489,6 +525,8 @@ impl KafkaCluster {
         replication_factor: i16,
         configs: &[(&str, &str)],
     ) {
+        let overrides = self.options.topic_overrides.iter();
+        let configs: BTreeMap<_, _> = overrides.chain(configs).copied().collect();
         let configs = configs.iter().map(|(key, value)| {
             CreatableTopicConfig::default()
                 .with_name(text(key))
@@ -1087,6 +1125,10 @@ impl KafkaCluster {
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         lines.push(FAST.trim().into());
+        // Test records with fixed timestamps are old. This key would win over the other two.
+        if !self.options.has("log.retention.hours") && !self.options.has("log.retention.minutes") {
+            lines.push("log.retention.ms=-1".into());
+        }
         lines.extend(
             self.options
                 .server_properties
@@ -1128,18 +1170,26 @@ impl ConfigOf {
     }
 }
 
+static SHARED_PAIR: OnceLock<(KafkaCluster, KafkaCluster)> = OnceLock::new();
+
+/// True for the address of a cluster that other tests use at the same time.
+pub fn is_shared(bootstrap: &str) -> bool {
+    SHARED_PAIR.get().is_some_and(|(source, destination)| {
+        source.bootstrap() == bootstrap || destination.bootstrap() == bootstrap
+    })
+}
+
 /// One source and one destination of one broker each, started once per test process and shared by
 /// all its tests, on whatever runtime they run. Tests use topic names of their own (see [`unique`])
 /// and break nothing.
 pub async fn shared_pair() -> (&'static KafkaCluster, &'static KafkaCluster) {
-    static PAIR: OnceLock<(KafkaCluster, KafkaCluster)> = OnceLock::new();
-    let (source, destination) = started_once(&PAIR, async || {
+    let (source, destination) = started_once(&SHARED_PAIR, async || {
         // Nobody ends these brokers: one that stands still for seconds, as all do on a busy
         // machine, need not lose its leaders.
         let patient = |name| ClusterOptions::new(name).with("broker.session.timeout.ms", "60000");
         tokio::join!(
-            KafkaCluster::start(patient("shared-source")),
-            KafkaCluster::start(patient("shared-destination")),
+            KafkaCluster::start(patient("shared-source").with_source_defaults()),
+            KafkaCluster::start(patient("shared-destination").with_destination_defaults()),
         )
     })
     .await;
@@ -1159,9 +1209,19 @@ pub async fn shared_pair() -> (&'static KafkaCluster, &'static KafkaCluster) {
     (source, destination)
 }
 
+/// A pattern for this test's [`unique`] names, and for the names that are derived from them.
+pub fn own_names() -> String {
+    format!(".*-{:04x}[0-9a-f]{{4}}.*", super::slots::test_number())
+}
+
 /// A name that no other test uses.
 pub fn unique(prefix: &str) -> String {
-    let name = format!("{prefix}-{:08x}", rand::random::<u32>());
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let name = format!(
+        "{prefix}-{:04x}{:04x}",
+        super::slots::test_number(),
+        NEXT.fetch_add(1, Ordering::Relaxed)
+    );
     super::slots::note(&name);
     name
 }
@@ -1207,8 +1267,7 @@ fn sweep(root: &Path) {
 }
 
 /// Settings that make a small cluster start, notice and clean fast. Unknown ones are ignored by
-/// other Kafka versions. Retention is off unless a topic asks for it: it looks every second, and
-/// test records with fixed timestamps are old. Some thirty brokers run at once, most of them idle:
+/// other Kafka versions. Some thirty brokers run at once, most of them idle:
 /// what each does twice a second by default (no-op records of the controller, heartbeats) would
 /// take a quarter of two cores.
 const FAST: &str = "
@@ -1233,7 +1292,6 @@ log.cleaner.backoff.ms=1000
 log.cleaner.dedupe.buffer.size=4194304
 log.initial.task.delay.ms=500
 log.retention.check.interval.ms=1000
-log.retention.ms=-1
 log.segment.delete.delay.ms=1000
 broker.heartbeat.interval.ms=1000
 metadata.max.idle.interval.ms=5000

@@ -101,3 +101,24 @@ where
         tokio::time::sleep(pause).await;
     }
 }
+
+/// A polling assertion: evaluates the named values until the condition holds. If it never does, the
+/// panic shows the condition and the last values.
+///
+/// ```ignore
+/// eventually!("the copy grows", [end = end_of(copy, &topic).await], end > 200);
+/// ```
+#[macro_export]
+macro_rules! eventually {
+    ($what:expr, [$($name:ident = $value:expr),+ $(,)?], $condition:expr $(,)?) => {
+        $crate::support::poll_until($what, async || {
+            $(let $name = $value;)+
+            if $condition {
+                return Ok(());
+            }
+            let values = [$(format!("{} = {:?}", stringify!($name), $name)),+];
+            Err(format!("`{}` is false for {}", stringify!($condition), values.join(", ")))
+        })
+        .await
+    };
+}

@@ -129,14 +129,24 @@ pub async fn borrow_pair(
 pub async fn plain_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let side = ClusterOptions::new;
-    borrow_pair(&KIND, side("own-source"), side("own-destination")).await
+    borrow_pair(
+        &KIND,
+        side("own-source").with_source_defaults(),
+        side("own-destination").with_destination_defaults(),
+    )
+    .await
 }
 
 /// A source and a destination of one broker each, behind proxies.
 pub async fn proxied_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(3);
     let side = |name| ClusterOptions::new(name).proxied();
-    borrow_pair(&KIND, side("proxied-source"), side("proxied-destination")).await
+    borrow_pair(
+        &KIND,
+        side("proxied-source").with_source_defaults(),
+        side("proxied-destination").with_destination_defaults(),
+    )
+    .await
 }
 
 /// Three brokers that may all be killed, behind a proxy.

@@ -29,6 +29,8 @@ pub trait Settings {
     /// Removes a setting or a table. Panics if the file does not have it.
     #[must_use]
     fn unset(&self, name: &str) -> String;
+
+    fn has(&self, name: &str) -> bool;
 }
 
 impl Settings for str {
@@ -53,6 +55,12 @@ impl Settings for str {
             text = text.set(&format!("{table}.{}", path.join(".")), value.clone());
         }
         text
+    }
+
+    fn has(&self, name: &str) -> bool {
+        let mut file = parse(self);
+        let (table, key) = locate(&mut file, name);
+        table.contains_key(key)
     }
 
     fn unset(&self, name: &str) -> String {

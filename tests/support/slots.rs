@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::Write;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{LazyLock, Mutex};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -82,6 +83,15 @@ pub async fn take_next() {
 /// Gives this test's slot to another one, before a long wait for something that others have.
 pub fn give_back() {
     drop(MINE.take());
+}
+
+/// Identifies the test that runs on this thread.
+pub fn test_number() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0xa000);
+    thread_local! {
+        static NUMBER: u16 = NEXT.fetch_add(1, Ordering::Relaxed);
+    }
+    NUMBER.with(|number| *number)
 }
 
 /// Notes a name that belongs to this test.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::daemon::{Daemon, series};
-use super::poll_until;
 use super::producer::Load;
+use crate::eventually;
 
 /// The small number, or the full one with `TRUEMIRROR_TEST_SCALE=full`.
 pub fn scaled<T>(small: T, full: T) -> T {
@@ -155,10 +155,10 @@ pub async fn wait_rounds(daemon: &mut Daemon, task: &str, count: usize) {
     const LAST: &str = "truemirror_sync_last_success_timestamp_seconds";
     for _ in 0..count {
         let before = daemon.metric_sum(LAST, &[("task", task)]).await;
-        poll_until("a round ends", async || {
-            let now = daemon.metric_sum(LAST, &[("task", task)]).await;
-            (now > before).then_some(()).ok_or_else(|| now.to_string())
-        })
-        .await;
+        eventually!(
+            "a round ends",
+            [now = daemon.metric_sum(LAST, &[("task", task)]).await],
+            now > before
+        );
     }
 }

@@ -23,6 +23,7 @@ use super::producer::{Producer, ProducerOptions, TestRecord};
 use super::settings::Settings;
 use super::status::{count, is_in, partitions};
 use super::{client, poll_until};
+use crate::eventually;
 
 /// A daemon with the usual configuration.
 pub fn start(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) -> Daemon {
@@ -255,12 +256,12 @@ async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> b
 /// Waits until a topic has this config. A broker learns of a change after the controller has
 /// answered.
 pub async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
-    poll_until("the config is in force", async || {
-        let of = super::kafka::ConfigOf::Topic(topic.to_owned());
-        let found = cluster.describe_config(&of).await.remove(key);
-        (found.as_deref() == Some(wanted))
-            .then_some(())
-            .ok_or_else(|| format!("{key}={found:?}"))
-    })
-    .await;
+    eventually!(
+        "the config is in force",
+        [
+            of = super::kafka::ConfigOf::Topic(topic.to_owned()),
+            found = cluster.describe_config(&of).await.remove(key)
+        ],
+        found.as_deref() == Some(wanted)
+    );
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::configs::quotas::set_quota;
+use crate::eventually;
 use crate::records::batches::refused_fetches;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
@@ -157,16 +158,16 @@ async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
 
 /// Waits until so many records of a topic were mirrored by this start of the daemon.
 async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
-    poll_until("records mirrored", async || {
-        let labels = [("topic", topic)];
-        let mirrored = daemon
-            .metric_sum("truemirror_records_mirrored_total", &labels)
-            .await;
-        (mirrored >= count as f64)
-            .then_some(())
-            .ok_or_else(|| format!("{mirrored} of {count}"))
-    })
-    .await;
+    eventually!(
+        "records mirrored",
+        [
+            labels = [("topic", topic)],
+            mirrored = daemon
+                .metric_sum("truemirror_records_mirrored_total", &labels)
+                .await
+        ],
+        mirrored >= count as f64
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,11 +207,11 @@ async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_misl
     let producer = Producer::new(&alive, &options).await;
     producer.produce(&topic, 0, &records(3, 100)).await;
     source.resume(2);
-    poll_until("the follower has all records", async || {
-        let end = end_of(source, &topic).await;
-        (end == 120).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the follower has all records",
+        [end = end_of(source, &topic).await],
+        end == 120
+    );
     arrives(source, destination, &topic).await;
     assert_never_failed(&mut daemon).await;
     let resumes = daemon
@@ -267,7 +268,7 @@ async fn throttling_is_waited_for_and_shown() {
     let took = begin.elapsed();
     set_fetch_quota(source, None).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
-    assert_eq!(daemon.log_lines_with(&["connection lost"]), [""; 0]);
+    daemon.assert_never_logged("in_flight");
     let reconnects = daemon.metric_sum("truemirror_reconnects_total", &[]).await;
     assert_eq!(reconnects, 0.0);
     let least = Duration::from_secs_f64(f64::from(bytes) / quota * 0.3);
@@ -427,15 +428,15 @@ mod long {
             } else {
                 "truemirror_destination_last_contact_seconds"
             };
-            poll_until("silence and lag are shown", async || {
-                let silence = daemon.metric(side, &[]).await;
-                let labels = [("topic", topic.as_str()), ("partition", "0")];
-                let lag = daemon.metric("truemirror_lag_seconds", &labels).await;
-                (silence > 3.0 && lag > 3.0)
-                    .then_some(())
-                    .ok_or_else(|| format!("silent for {silence} s, lag {lag} s"))
-            })
-            .await;
+            eventually!(
+                "silence and lag are shown",
+                [
+                    silence = daemon.metric(side, &[]).await,
+                    labels = [("topic", topic.as_str()), ("partition", "0")],
+                    lag = daemon.metric("truemirror_lag_seconds", &labels).await
+                ],
+                silence > 3.0 && lag > 3.0
+            );
             tokio::time::sleep_until(begin + frozen_for).await;
             for id in cluster.broker_ids() {
                 cluster.resume(id);

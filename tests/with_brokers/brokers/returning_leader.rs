@@ -12,6 +12,7 @@ use truemirror_domain::types::{Codec, ProducerEpoch, ProducerId};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
 
+use crate::eventually;
 use crate::support::client::exchange;
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::raw::{produce_raw, produce_request};
@@ -87,13 +88,11 @@ impl Partition {
         let follower = brokers.find(|id| *id != self.leader).unwrap();
 
         self.cluster.move_leader(TOPIC, 0, follower).await;
-        poll_until("the truncation", async || {
-            let ends = [self.leader, follower].map(|broker| self.log_end_at(broker));
-            (ends[0] == ends[1])
-                .then_some(())
-                .ok_or_else(|| format!("{ends:?}"))
-        })
-        .await;
+        eventually!(
+            "the truncation",
+            [ends = [self.leader, follower].map(|broker| self.log_end_at(broker))],
+            ends[0] == ends[1]
+        );
 
         self.cluster.move_leader(TOPIC, 0, self.leader).await;
         self.cluster.wait_led(TOPIC, 1).await;
@@ -265,11 +264,11 @@ mod long {
             .await
             .unwrap();
         connection.write_all(&frame).await.unwrap();
-        poll_until("the late control record", async || {
-            let end = partition.log_end_at(partition.leader);
-            (end > offset).then_some(()).ok_or_else(|| end.to_string())
-        })
-        .await;
+        eventually!(
+            "the late control record",
+            [end = partition.log_end_at(partition.leader)],
+            end > offset
+        );
 
         daemon.start_again();
         let outcome = daemon.wait_until("the comparison", |status| {

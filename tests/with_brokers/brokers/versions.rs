@@ -1,12 +1,12 @@
 //! One mirror from and to each Kafka that people still run: records, groups, configs, operations.
 //! Details are tested with the newest only.
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
 use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::done;
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::status::{scaled, wait_mirrored};
 use crate::support::steps::{produce, start, wait_in};
@@ -100,15 +100,15 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     for topic in topics {
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
     }
-    poll_until("configs are given back", async || {
-        let topic = ConfigOf::Topic(plain.clone());
-        let found = destination.describe_config(&topic).await;
-        let kept = found.get("retention.ms").map(String::as_str);
-        (kept == Some("86400000000"))
-            .then_some(())
-            .ok_or_else(|| format!("{kept:?}"))
-    })
-    .await;
+    eventually!(
+        "configs are given back",
+        [
+            topic = ConfigOf::Topic(plain.clone()),
+            found = destination.describe_config(&topic).await,
+            kept = found.get("retention.ms").map(String::as_str)
+        ],
+        kept == Some("86400000000")
+    );
 }
 
 /// For `tests/run full`: each test starts a cluster.
@@ -181,7 +181,7 @@ mod long {
             produce(&old, topic, 0, &records(5, 10)).await;
         }
         arrives(&old, new, &[active, standby]).await;
-        assert!(back.log_lines_with(&["was deleted"]).is_empty());
+        back.assert_never_logged("source-topic-deleted");
     }
 
     #[tokio::test(flavor = "multi_thread")]

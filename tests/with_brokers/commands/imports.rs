@@ -5,6 +5,7 @@ mod long {
 
     use kafka_protocol::messages::MetadataRequest;
 
+    use crate::eventually;
     use crate::security::connections::cluster;
     use crate::support::checker::read_all;
     use crate::support::daemon::Daemon;
@@ -170,16 +171,14 @@ mod long {
             daemons[round % 2].kill();
             daemons[round % 2].start_again();
             for (source, destination, copy) in directions {
-                poll_until("the copy is complete", async || {
-                    let ends = [
+                eventually!(
+                    "the copy is complete",
+                    [ends = [
                         look(&source.direct_bootstrap(), "orders", "read_committed").await?,
                         look(&destination.direct_bootstrap(), copy, "read_committed").await?,
-                    ];
-                    (ends[0] == ends[1])
-                        .then_some(())
-                        .ok_or_else(|| format!("{ends:?}"))
-                })
-                .await;
+                    ]],
+                    ends[0] == ends[1]
+                );
             }
         }
         for (source, destination, copy) in directions {

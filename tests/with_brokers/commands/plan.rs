@@ -6,6 +6,7 @@ use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::Value;
 
 use crate::configs::quotas::{TURN, set_quota};
+use crate::eventually;
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{commit, committed, wait_offset};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
@@ -270,11 +271,11 @@ async fn what_run_has_done_is_not_planned_again() {
     assert_eq!(more.json["changes"], 2, "{}", more.table);
     daemon.start_again();
     wait_offset(destination, &group, &topic, 50).await;
-    poll_until("it does as planned", async || {
-        let found = destination.partitions(&topic).await?.len();
-        (found == 3).then_some(()).ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "it does as planned",
+        [found = destination.partitions(&topic).await?.len()],
+        found == 3
+    );
     // The plan leaves a stopped topic alone, even if the source has changed since.
     stop_and_time(&mut daemon, &topic, 3).await;
     grow(source, &topic, 4).await;

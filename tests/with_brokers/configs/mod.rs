@@ -1,5 +1,6 @@
 //! Topics, their configs, and client quotas.
 
+mod long;
 pub(crate) mod quotas;
 mod retention;
 mod tiered;

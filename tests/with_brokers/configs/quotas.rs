@@ -11,6 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::poll_until;
@@ -47,13 +48,11 @@ pub(crate) async fn set_quota(
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let answer = cluster.admin(1, &request).await;
     assert_eq!(answer.entries[0].error_code, 0, "{answer:?}");
-    poll_until("the quota is shown", async || {
-        let found = quotas(cluster, of).await.get(key).copied();
-        (found == value)
-            .then_some(())
-            .ok_or_else(|| format!("{of:?}: {found:?}"))
-    })
-    .await;
+    eventually!(
+        "the quota is shown",
+        [found = quotas(cluster, of).await.get(key).copied()],
+        found == value
+    );
 }
 
 /// The quotas of a user or a client id.
@@ -79,13 +78,11 @@ pub(crate) async fn wait_quotas(cluster: &KafkaCluster, of: (&str, &str), wanted
         .iter()
         .map(|(key, value)| ((*key).to_owned(), *value))
         .collect();
-    poll_until("the quotas are there", async || {
-        let found = quotas(cluster, of).await;
-        (found == wanted)
-            .then_some(())
-            .ok_or_else(|| format!("{of:?}: {found:?}"))
-    })
-    .await;
+    eventually!(
+        "the quotas are there",
+        [found = quotas(cluster, of).await],
+        found == wanted
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,17 +169,13 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     let mut last = rounds(&mut daemon).await;
     let quiet = Duration::from_secs(5);
     let mut since = Instant::now();
-    poll_until("rounds have ended", async || {
-        let now = rounds(&mut daemon).await;
+    eventually!("rounds have ended", [now = rounds(&mut daemon).await], {
         if now != last {
             last = now;
             since = Instant::now();
         }
-        (since.elapsed() > quiet)
-            .then_some(())
-            .ok_or_else(|| format!("{last}"))
-    })
-    .await;
+        since.elapsed() > quiet
+    });
     set_quota(source, after, "producer_byte_rate", Some(1e9)).await;
     let until = Instant::now() + quiet;
     poll_until("some time", async || {

@@ -1,7 +1,7 @@
 //! Retention at the destination: brokers with other defaults, and programs that change it.
 
 use crate::support::daemon::{Daemon, config};
-use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::kafka::{ConfigOf, SOURCE_RETENTION, shared_pair, unique};
 use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
@@ -17,20 +17,22 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     let topic = unique("defaults");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
-    // Brokers of the tests keep records for ever.
     let week = [("log.retention.ms", Some("604800000"))];
     destination.alter_config(&ConfigOf::AllBrokers, &week).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     let shown = done(&mut daemon, &["describe", "--verbose"]).await;
-    assert!(shown.contains("retention.ms=-1"), "{shown}");
+    assert!(
+        shown.contains(&format!("retention.ms={SOURCE_RETENTION}")),
+        "{shown}"
+    );
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     daemon
         .wait_logged(&["original topic configs restored", &topic])
         .await;
-    wait_config(destination, &topic, "retention.ms", "-1").await;
+    wait_config(destination, &topic, "retention.ms", SOURCE_RETENTION).await;
     let default = [("log.retention.ms", None)];
     destination
         .alter_config(&ConfigOf::AllBrokers, &default)

@@ -1,6 +1,7 @@
 //! Tiered copies, with segments that are uploaded on both clusters.
 
 mod long {
+    use crate::eventually;
     use crate::failback::pairs::{RECREATE, start_pair, wait_standing_by};
     use crate::failback::rescue::rescue_topics;
     use crate::support::checker::read_all;
@@ -49,13 +50,11 @@ mod long {
         let read = async |cluster: &KafkaCluster| {
             read_all(&cluster.bootstrap(), topic, "read_committed").await
         };
-        poll_until("the copy has all offsets", async || {
-            let end = end_of(destination, topic).await;
-            (end == end_of(source, topic).await)
-                .then_some(())
-                .ok_or_else(|| end.to_string())
-        })
-        .await;
+        eventually!(
+            "the copy has all offsets",
+            [end = end_of(destination, topic).await],
+            end == end_of(source, topic).await
+        );
 
         wait_uploaded(destination, topic).await;
         assert_eq!(read(source).await, read(destination).await);

@@ -12,10 +12,13 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, offset, wait_offset};
-use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::{delete_when_restored, done};
+use crate::support::kafka::{
+    ConfigOf, DESTINATION_RETENTION, KafkaCluster, REQUEST_TIMED_OUT, shared_pair, unique,
+};
+use crate::support::operate::{delete_when_restored, done, refused};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
@@ -33,12 +36,12 @@ const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 /// Error code of POLICY_VIOLATION.
 const POLICY_VIOLATION: i16 = 44;
 
-/// The default configs of the test brokers.
+/// The default configs of the destination.
 const DEFAULTS: [(&str, &str); 6] = [
     ("flush.messages", "9223372036854775807"),
-    ("max.message.bytes", "1048588"),
+    ("max.message.bytes", "800000"),
     ("min.insync.replicas", "1"),
-    ("retention.ms", "-1"),
+    ("retention.ms", DESTINATION_RETENTION),
     ("segment.bytes", "1073741824"),
     ("segment.ms", "604800000"),
 ];
@@ -68,13 +71,7 @@ async fn set_in_vain(
     let before = put_right();
     let of = ConfigOf::Topic(topic.to_owned());
     destination.ask_config(&of, entries).await;
-    poll_until("it is put right", async || {
-        let now = put_right();
-        (now > before)
-            .then_some(())
-            .ok_or_else(|| format!("{key}: said {now} times"))
-    })
-    .await;
+    eventually!("it is put right", [now = put_right()], now > before);
 }
 
 async fn configs(cluster: &KafkaCluster, topic: &str) -> BTreeMap<String, String> {
@@ -145,13 +142,11 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
     }
     let refused = "truemirror_config_keys_refused";
     let wait_refused = async |daemon: &mut Daemon, wanted: f64| {
-        poll_until("refused keys are counted", async || {
-            let found = daemon.metric_sum(refused, &[("mirror", "test")]).await;
-            (found == wanted)
-                .then_some(())
-                .ok_or_else(|| found.to_string())
-        })
-        .await;
+        eventually!(
+            "refused keys are counted",
+            [found = daemon.metric_sum(refused, &[("mirror", "test")]).await],
+            found == wanted
+        );
     };
     wait_refused(&mut daemon, 1.0).await;
     // So are changes, of this topic and of the other one.
@@ -165,13 +160,11 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
     let rounds = async |daemon: &mut Daemon, more: f64| {
         let rounds = "truemirror_sync_failures_total";
         let before = daemon.metric_sum(rounds, &[("task", "configs")]).await;
-        poll_until("more rounds", async || {
-            let now = daemon.metric_sum(rounds, &[("task", "configs")]).await;
-            (now >= before + more)
-                .then_some(())
-                .ok_or_else(|| now.to_string())
-        })
-        .await;
+        eventually!(
+            "more rounds",
+            [now = daemon.metric_sum(rounds, &[("task", "configs")]).await],
+            now >= before + more
+        );
     };
     rounds(&mut daemon, 2.0).await;
     destination.proxy().reset_counts();
@@ -244,13 +237,13 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
         .add(Rule::on(INCREMENTAL_ALTER_CONFIGS, refused));
     operator(&mut daemon, "stop", &topic).await;
     daemon
-        .wait_logged(&["WARN", "rejects retention.ms=98765432", &topic])
+        .wait_logged(&["WARN", "key=retention.ms", "98765432", &topic])
         .await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &[("compression.type", "gzip")]).await;
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
 
-    // From here on it is its owner's, who also ends what is tried again.
+    // From here on it is its owner's.
     commit(source, &group, &[(&topic, 0, 40)], "").await;
     let by_hand = [("compression.type", "lz4"), ("retention.ms", "5000000")];
     set(
@@ -262,6 +255,32 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
     delete_when_restored(&mut daemon).await;
     wait_has(destination, &topic, &by_hand).await;
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_is_aborted_if_the_destination_does_not_validate_its_final_configs() {
+    let lent = proxied_pair().await;
+    let (source, destination) = (lent.source, lent.destination);
+    let topic = unique("unvalidated");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+
+    let without_controller = on_answer(|answer: &mut IncrementalAlterConfigsResponse| {
+        answer.responses[0].error_code = REQUEST_TIMED_OUT;
+    });
+    let rule = Rule::on(
+        INCREMENTAL_ALTER_CONFIGS,
+        Action::ReplaceAnswer(without_controller),
+    );
+    destination.proxy().add(rule);
+    let switch = ["switch", "--mirror", "test", "--all", "--yes"];
+    refused(&mut daemon, &switch, "REQUEST_TIMED_OUT").await;
+
+    produce(source, &topic, 0, &records(2, 5)).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_eq!(configs(destination, &topic).await["retention.ms"], "-1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -278,7 +297,11 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
         source.create_topic(topic, 1, 1, &own).await;
         produce(source, topic, 0, &records(1, 20)).await;
     }
-    let kept = [("retention.ms", "123456789"), ("flush.messages", "77")];
+    let kept = [
+        ("retention.ms", "123456789"),
+        ("flush.messages", "77"),
+        ("max.message.bytes", "900000"),
+    ];
     destination.create_topic(&old, 1, 1, &kept).await;
     let from = source.bootstrap();
     let to = destination.bootstrap();
@@ -303,12 +326,8 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
         operator(&mut daemon, "stop", topic).await;
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
     }
-    for topic in [&new, &old] {
-        let max = [("max.message.bytes", default_of("max.message.bytes"))];
-        wait_has(destination, topic, &max).await;
-    }
-    let retention = [("retention.ms", default_of("retention.ms"))];
-    wait_has(destination, &new, &retention).await;
+    let defaults = ["max.message.bytes", "retention.ms"].map(|key| (key, default_of(key)));
+    wait_has(destination, &new, &defaults).await;
     wait_has(destination, &old, &kept).await;
     end(&mut daemon).await;
 }

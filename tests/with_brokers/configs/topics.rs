@@ -30,7 +30,8 @@ use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::topics::{TopicsError, TopicsOptions, run};
 
-use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::daemon::known;
+use crate::support::kafka::{ConfigOf, DESTINATION_RETENTION, KafkaCluster, shared_pair, unique};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::steps::{grow, produce, trim};
 use crate::support::{HANG, operate, poll_until};
@@ -319,8 +320,8 @@ async fn an_excluded_config_is_not_copied_when_the_topic_is_created() {
     topics.unheld(&topic).await;
     let created = destination.describe_config(&of(&topic)).await;
     for (key, value) in [
-        ("max.message.bytes", "1048588"),
-        ("retention.ms", "-1"),
+        ("max.message.bytes", "800000"),
+        ("retention.ms", DESTINATION_RETENTION),
         ("segment.ms", "7654321"),
     ] {
         assert_eq!(created[key], value, "{key}");
@@ -636,7 +637,7 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
         assert!(text.contains(part), "{part} in\n{text}");
     }
     assert!(
-        !text.contains("truemirror fills"),
+        !text.contains(known("truemirror fills")),
         "all logs begin at 0: {text}"
     );
     assert!(destination.partitions(&missing).await.is_err());

@@ -3,11 +3,13 @@
 
 use super::pairs::{RECREATE, start_pair, wait_standing_by, wait_status};
 use super::round_trips::ids;
+use crate::eventually;
+use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::ends;
 use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::{check, done, operate, text};
+use crate::support::operate::{check, done, offline, operate, text};
 use crate::support::pairs::{three_destinations, three_sources};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
@@ -129,6 +131,36 @@ async fn a_repair_in_the_wrong_direction_removes_no_record() {
     arrives(pair.b, pair.a, &[&pair.topic]).await;
     assert_eq!(ids(pair.b, &pair.topic).await, copy);
     assert_eq!(end_of(pair.a, &pair.topic).await, 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_sends_only_the_rescued_records_that_have_left_their_topic() {
+    for expired in [0, 4] {
+        let mut pair = Pair::start("rescued-early", &[]).await;
+        produce(pair.b, &pair.topic, 0, &records(2, 10)).await;
+        wait_status(&mut pair.forth, "[rescued-early]").await;
+        let file = pair.forth.config_file();
+        let replay = async || offline("replay", &file, &["--all", "--yes"]).await;
+
+        let (code, printed) = replay().await;
+        assert!(
+            code == Some(1) && printed.contains("waiting for approval"),
+            "{printed}"
+        );
+        assert_eq!(end_of(pair.a, &pair.topic).await, 20);
+
+        // The direction was wrong. Retention deletes some records before the failover, and the others
+        // after it, when consumers have had the time to read them.
+        trim(pair.b, &pair.topic, 20 + expired).await;
+        pair.fail_over_to_b().await;
+        wait_end(pair.a, &pair.topic, 30).await;
+        trim(pair.b, &pair.topic, 30).await;
+
+        let (code, printed) = replay().await;
+        assert_eq!(code, Some(0), "{printed}");
+        let sent = read_all(&pair.b.direct_bootstrap(), &pair.topic, "read_committed").await;
+        assert_eq!(sent.len() as i64, expired, "{printed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -360,13 +392,40 @@ mod long {
         let plan = ("reassignment.json".to_owned(), line_from("{"));
         paste(&line_from("kafka-reassign"), destination, &[plan]).await;
 
-        poll_until("three replicas are in sync", async || {
-            let partitions = destination.partitions(&topic).await?;
-            let isr = &partitions[&0].isr;
-            (isr.len() == 3)
-                .then_some(())
-                .ok_or_else(|| format!("{isr:?}"))
-        })
+        eventually!(
+            "three replicas are in sync",
+            [
+                partitions = destination.partitions(&topic).await?,
+                isr = &partitions[&0].isr
+            ],
+            isr.len() == 3
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_early_rescue_stops_at_its_limit_and_the_repair_saves_the_rest() {
+        let mut pair = Pair::start("rescue-limit", &[]).await;
+        let half_megabytes = vec![TestRecord::new("k", &"v".repeat(500_000)); 100];
+        for _ in 0..22 {
+            produce(pair.b, &pair.topic, 0, &half_megabytes).await;
+        }
+
+        wait_status(&mut pair.forth, "[rescue-incomplete]").await;
+        let line = pair.forth.log_lines_with(&["rescue_topic="]).remove(0);
+        let mut fields = line.split_whitespace();
+        let rescue_topic = fields
+            .find_map(|field| field.strip_prefix("rescue_topic="))
+            .unwrap();
+        assert_eq!(end_of(pair.b, rescue_topic).await, (1 << 30) / 500_161);
+
+        done(
+            &mut pair.forth,
+            &["recover", "--mirror", "test", "--all", "--yes"],
+        )
         .await;
+        pair.forth
+            .wait_logged(&["destination topic recreated"])
+            .await;
+        assert_eq!(end_of(pair.b, rescue_topic).await, 2_200);
     }
 }

@@ -216,6 +216,6 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
     wait_standing_by(&mut back).await;
     assert_eq!((ids(a, &topic).await, ids(b, &topic).await), before);
     for daemon in [&forth, &back] {
-        assert_eq!(daemon.log_lines_with(&["mirror loop"]), [""; 0]);
+        daemon.assert_never_logged("mirror-loop");
     }
 }

@@ -10,9 +10,10 @@ use kafka_protocol::protocol::StrBytes;
 use rand::Rng;
 use tokio::time::sleep;
 
+use crate::eventually;
 use crate::states::commands::failed_after;
 use crate::support::checker::read_all;
-use crate::support::daemon::{Daemon, config, member};
+use crate::support::daemon::{Daemon, config, known, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{operate, text, topic_command};
 use crate::support::pairs::proxied_pair;
@@ -180,11 +181,11 @@ pub(super) const RESTRAINED: &str = "again since its last repair";
 
 /// truemirror repairs a topic only once by itself.
 async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {
-    poll_until("the topic stays", async || {
-        let shown = text(&operate(daemon, &["describe", "--json"]).await.stdout);
-        shown.contains(RESTRAINED).then_some(()).ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "the topic stays",
+        [shown = text(&operate(daemon, &["describe", "--json"]).await.stdout)],
+        shown.contains(RESTRAINED)
+    );
     topic_command(daemon, "recover", topic).await;
 }
 
@@ -434,7 +435,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     assert_eq!(topic_id(destination, &topic).await, before);
     let lines = daemon.log_lines_with(&["ERROR", "cannot be recreated"]);
     assert_eq!(lines.len(), 1, "{lines:#?}");
-    let lines = daemon.log_lines_with(&["WARN", ANNOUNCED, &topic]);
+    let lines = daemon.log_lines_with(&[known("deleted_topic_id"), &topic]);
     assert!(lines.is_empty(), "{lines:#?}");
     // The neighbours go on.
     produce(source, &topic, 0, &records(3, 10)).await;
@@ -535,11 +536,11 @@ async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mi
     let failures = "truemirror_failures_total";
     let found = back.metric_sum(failures, &[]).await;
     topic_command(&mut back, "recover", &topic).await;
-    poll_until("it is compared anew", async || {
-        let now = back.metric_sum(failures, &[]).await;
-        (now > found).then_some(()).ok_or_else(|| now.to_string())
-    })
-    .await;
+    eventually!(
+        "it is compared anew",
+        [now = back.metric_sum(failures, &[]).await],
+        now > found
+    );
     wait_failed(&mut back, &topic, 0, &words).await;
     end(&mut back).await;
     let after = (

@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use super::rescue::rescue_topics;
+use crate::eventually;
 use crate::security::acls::{
     self, ALLOW, CREATE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, LITERAL, PREFIXED, READ, TOPIC,
     TRANSACTIONAL_ID, WRITE,
@@ -110,11 +111,11 @@ pub(super) fn assert_fails_with(row: &Value, words: &str) {
 
 async fn wait_for_growth(cluster: &KafkaCluster, topic: &str, offsets: i64) {
     let wanted = end_of(cluster, topic).await + offsets;
-    poll_until("the replay sends records", async || {
-        let end = end_of(cluster, topic).await;
-        (end >= wanted).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the replay sends records",
+        [end = end_of(cluster, topic).await],
+        end >= wanted
+    );
 }
 
 pub(super) async fn set_config(cluster: &KafkaCluster, topic: &str, key: &str, value: &str) {
@@ -237,17 +238,14 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
     );
 
     standby.delete_topic(&rescue_topic).await;
-    poll_until(
+    eventually!(
         "describe names only the rescue topic that exists",
-        async || {
-            let shown = text(&operate(&mut daemon, &["describe"]).await.stdout);
-            let names_other = shown.contains(&format!("{changelog}.diverged."));
-            (names_other && !shown.contains(&rescue_topic))
-                .then_some(())
-                .ok_or(shown)
-        },
-    )
-    .await;
+        [
+            shown = text(&operate(&mut daemon, &["describe"]).await.stdout),
+            names_other = shown.contains(&format!("{changelog}.diverged."))
+        ],
+        names_other && !shown.contains(&rescue_topic)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::replay::{assert_fails_with, contents, replay, rescued, set_config, timed};
-use crate::support::daemon::{Daemon, config};
+use crate::support::daemon::{Daemon, config, known};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{offline, operate, text};
 use crate::support::poll_until;
@@ -92,7 +92,7 @@ async fn output_that_was_computed_again_gets_no_advice_to_replay() {
     )
     .await;
     let status = rescue.wait_for_status("do not replay them").await;
-    assert!(!status.contains("truemirror replay"), "{status}");
+    assert!(!status.contains(known("truemirror replay")), "{status}");
 
     let (_, preview) = offline(
         "replay",

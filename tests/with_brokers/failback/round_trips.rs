@@ -8,12 +8,12 @@ use serde_json::Value;
 use truemirror_domain::state_topic::route;
 use truemirror_domain::types::TopicPartition;
 
+use crate::eventually;
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::states::fixtures::{STATE_PARTITIONS, make_state_topic};
-use crate::support::daemon::{Daemon, config, state_topic, verified, with_state_topic};
+use crate::support::daemon::{Daemon, config, known, state_topic, verified, with_state_topic};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{delete_when_restored, done, offline, operate, planned};
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::segments::batches;
 use crate::support::status::{partition, wait_failed, wait_mirrored};
@@ -51,12 +51,11 @@ async fn stop(daemon: &mut Daemon, topic: &str, partitions: usize) {
 
 /// Starts all topics. A new process records its mirror a moment after it has listed them.
 async fn start_all(daemon: &mut Daemon) {
-    poll_until("the topics are started", async || {
-        let output = operate(daemon, &START).await;
-        let is_done = output.status.success();
-        is_done.then_some(()).ok_or_else(|| format!("{output:?}"))
-    })
-    .await;
+    eventually!(
+        "the topics are started",
+        [output = operate(daemon, &START).await],
+        output.status.success()
+    );
 }
 
 /// The actions that `plan` shows for an existing topic.
@@ -73,13 +72,11 @@ async fn abort(cluster: &KafkaCluster, topic: &str) {
     producer.begin().await;
     producer.produce(topic, 0, &records(9, 1)).await;
     producer.abort().await;
-    poll_until("the marker is written", async || {
-        let found = end_of(cluster, topic).await;
-        (found == end + 2)
-            .then_some(())
-            .ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "the marker is written",
+        [found = end_of(cluster, topic).await],
+        found == end + 2
+    );
 }
 
 /// Partition 0 is busy, partition 1 gets no record, and partition 2 is added after the first
@@ -114,11 +111,11 @@ async fn two_rehearsals_delete_nothing_and_copy_only_the_new_records() {
         stop(&mut back, &topic, 3).await;
         assert!(batches(a, &topic, 0).await.starts_with(&kept));
         delete_when_restored(&mut back).await;
-        poll_until("the mirror is deleted", async || {
-            let listed = done(&mut back, &["list"]).await;
-            (listed == "No mirrors found\n").then_some(()).ok_or(listed)
-        })
-        .await;
+        eventually!(
+            "the mirror is deleted",
+            [listed = done(&mut back, &["list"]).await],
+            listed == "No mirrors found\n"
+        );
         back.terminate().await;
 
         produce(a, &topic, 0, &records(3, 3)).await;
@@ -129,7 +126,7 @@ async fn two_rehearsals_delete_nothing_and_copy_only_the_new_records() {
         assert!(batches(b, &topic, 0).await.starts_with(&kept));
     }
     // The records of clients lie between those of the mirror, also for a new process.
-    assert_eq!(forth.log_lines_with(&["partition diverged"]), [""; 0]);
+    forth.assert_never_logged("partition diverged");
     restart(&mut forth).await;
     produce(a, &topic, 0, &records(4, 3)).await;
     arrives(a, b, &[&topic]).await;
@@ -153,7 +150,7 @@ async fn an_aborted_transaction_of_the_old_source_is_no_difference() {
             .is_some_and(|found| found["verified_offset"] == 17 && found["verified_share"] == 1.0)
     })
     .await;
-    assert_eq!(back.log_lines_with(&["differs"]), [""; 0]);
+    back.assert_never_logged("differs");
     let (code, printed) = offline("verify", &back.config_file(), &[]).await;
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("15 records"), "{printed}");
@@ -318,7 +315,10 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         wait_mirrored(&mut forth, &topic, 0).await;
         arrives(a, b, &[&topic]).await;
         assert_eq!((ids(a, &topic).await, ids(b, &topic).await), before);
-        assert_eq!(forth.log_lines_with(&["WARN", "record of type"]), [""; 0]);
+        assert_eq!(
+            forth.log_lines_with(&["WARN", known("record of type")]),
+            [""; 0]
+        );
     }
 }
 

@@ -10,6 +10,7 @@ use kafka_protocol::records::RecordBatchDecoder;
 use rdkafka::Message;
 use rdkafka::consumer::{CommitMode, Consumer};
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, member, offset, wait_offset};
 use crate::support::kafka::{KafkaCluster, unique};
@@ -161,11 +162,11 @@ async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_comm
 
     // The source dies while it is written to.
     let load = Load::start(&source.direct_bootstrap(), 200, &every_partition(&topic, 1));
-    poll_until("the copy grows", async || {
-        let end = end_of(destination, &topic).await;
-        (end > 200).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the copy grows",
+        [end = end_of(destination, &topic).await],
+        end > 200
+    );
     source.kill(1);
     drop(load);
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];

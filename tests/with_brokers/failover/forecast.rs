@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::eventually;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, wait_offset};
@@ -130,14 +131,14 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     }
 
     source.kill(1);
-    poll_until("a silent source is unknown, not zero", async || {
-        let printed = done(&mut daemon, &dry(&[])).await;
-        let total = row(&printed, "total");
-        (total[1] == "unknown" && total[3] == "unknown")
-            .then_some(())
-            .ok_or(printed)
-    })
-    .await;
+    eventually!(
+        "a silent source is unknown, not zero",
+        [
+            printed = done(&mut daemon, &dry(&[])).await,
+            total = row(&printed, "total")
+        ],
+        total[1] == "unknown" && total[3] == "unknown"
+    );
     let output = operate(&mut daemon, &dry(&["--max-loss", "1000000"])).await;
     assert_eq!(output.status.code(), Some(3), "{}", text(&output.stderr));
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;

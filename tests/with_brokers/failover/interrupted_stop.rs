@@ -1,6 +1,7 @@
 //! Stops that are interrupted while offsets behind an open transaction are being copied: nothing of
 //! what others wrote there is lost. Must not say how soon a stop is done.
 
+use crate::eventually;
 use crate::support::checker::read_all;
 use crate::support::kafka::unique;
 use crate::support::operate::done;
@@ -57,11 +58,11 @@ async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction
             &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
         )
         .await;
-        poll_until("the stop is interrupted", async || {
-            let is_met = proxy.applied() > before;
-            is_met.then_some(()).ok_or_else(|| "not yet".into())
-        })
-        .await;
+        eventually!(
+            "the stop is interrupted",
+            [applied = proxy.applied()],
+            applied > before
+        );
         if interruption != Interruption::ConnectionLost {
             poll_until("one is written", async || {
                 match end_of(destination, &topic).await {

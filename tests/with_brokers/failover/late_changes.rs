@@ -190,7 +190,9 @@ async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
 
     let (code, printed) = offline("strimzi", &daemon.config_file(), &["--cluster", "us"]).await;
     assert_eq!(code, Some(0), "{printed}");
-    let spec = "  config:\n    cleanup.policy: \"compact\"\n    retention.ms: \"5000000\"\n";
+    let spec = "  config:\n    cleanup.policy: \"compact\"\n    compression.type: \"producer\"\n    \
+                max.message.bytes: \"1048588\"\n    message.timestamp.type: \"CreateTime\"\n    \
+                retention.ms: \"5000000\"\n";
     assert!(printed.contains(spec), "{printed}");
     done(&mut daemon, &STOP).await;
     for (key, value) in own {

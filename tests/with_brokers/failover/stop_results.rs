@@ -9,6 +9,8 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest};
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
+use crate::eventually;
+use crate::support::HANG;
 use crate::support::daemon::Daemon;
 use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{shared_pair, unique};
@@ -18,7 +20,6 @@ use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::FETCH;
 use crate::support::steps::{arrives, end_of, produce, restart, start, wait_in};
-use crate::support::{HANG, poll_until};
 
 /// The exit code and the JSON of a stop of one topic.
 async fn stop(daemon: &mut Daemon, topic: &str, flags: &[&str]) -> (i32, Value) {
@@ -107,14 +108,11 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
 
     // The results outlast the process, until an operator acknowledges them.
     restart(&mut daemon).await;
-    poll_until("status has the shortfall", async || {
-        let shown = status(&mut daemon).await;
-        shown
-            .contains("left behind 40 to 80 records")
-            .then_some(())
-            .ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "status has the shortfall",
+        [shown = status(&mut daemon).await],
+        shown.contains("left behind 40 to 80 records")
+    );
     for (flags, expected) in [
         (&[][..], 5),
         (&["--max-loss", "39"], 5),
@@ -133,14 +131,11 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
         &["recover", "--mirror", "test", "--topics", &both],
     )
     .await;
-    poll_until("the shortfall is acknowledged", async || {
-        let shown = status(&mut daemon).await;
-        shown
-            .contains("No action needed")
-            .then_some(())
-            .ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "the shortfall is acknowledged",
+        [shown = status(&mut daemon).await],
+        shown.contains("No action needed")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,11 +207,12 @@ async fn a_stop_names_positions_outside_kafka_by_groups_and_transactional_ids() 
         "stop", "--mirror", "test", "--topics", &topic, "--yes", "--wait",
     ];
     let end = format!("The mirrored partitions end at: {topic}-0 offset 5");
-    poll_until("the stop has seen both signs", async || {
-        let said = text(&operate(&mut daemon, &arguments).await.stderr);
-        let parts = ["(detected: group ", "(detected: transactional.id ", &end];
-        let has_all = parts.iter().all(|part| said.contains(part));
-        has_all.then_some(()).ok_or(said)
-    })
-    .await;
+    eventually!(
+        "the stop has seen both signs",
+        [
+            said = text(&operate(&mut daemon, &arguments).await.stderr),
+            parts = ["(detected: group ", "(detected: transactional.id ", &end]
+        ],
+        parts.iter().all(|part| said.contains(part))
+    );
 }

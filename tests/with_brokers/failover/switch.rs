@@ -2,6 +2,8 @@
 
 use tokio::time::timeout;
 
+use crate::eventually;
+use crate::support::HANG;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
@@ -10,7 +12,6 @@ use crate::support::producer::{Load, every_partition, records};
 use crate::support::settings::Settings;
 use crate::support::steps::{arrives, end_of, grow, produce, restart, start, wait_in};
 use crate::support::transactions::EmptyTransaction;
-use crate::support::{HANG, poll_until};
 
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
 
@@ -61,13 +62,7 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
     commit_as(&reader, &topic, 2).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 1));
-    poll_until("the load writes", async || {
-        let writes = load.delivered() > 0;
-        writes
-            .then_some(())
-            .ok_or_else(|| "no record yet".to_owned())
-    })
-    .await;
+    eventually!("the load writes", [writes = load.delivered() > 0], writes);
 
     let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
     for words in [
@@ -140,11 +135,11 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
         .kill_on_drop(true);
     let abort = async {
         let reason = format!("has an open transaction in topic {topic}");
-        poll_until("the switch waits for the transaction", async || {
-            let shown = done(&mut daemon, &["describe"]).await;
-            shown.contains(&reason).then_some(()).ok_or(shown)
-        })
-        .await;
+        eventually!(
+            "the switch waits for the transaction",
+            [shown = done(&mut daemon, &["describe"]).await],
+            shown.contains(&reason)
+        );
         transaction.abort().await;
     };
     let (output, ()) = tokio::join!(timeout(HANG, switch.output()), abort);
@@ -178,12 +173,11 @@ async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    poll_until("the switch waits for the producer", async || {
-        let shown = done(&mut daemon, &["describe"]).await;
-        let waits = shown.contains("the source is still receiving records");
-        waits.then_some(()).ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "the switch waits for the producer",
+        [shown = done(&mut daemon, &["describe"]).await],
+        shown.contains("the source is still receiving records")
+    );
 
     restart(&mut daemon).await;
     load.stop().await;

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, committed, coordinator};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::producer::records;
 use crate::support::steps::produce;
-use crate::support::{HANG, client, poll_until};
+use crate::support::{HANG, client};
 
 async fn delete_group(cluster: &KafkaCluster, group: &str) {
     let name = GroupId(StrBytes::from_string(group.into()));
@@ -33,13 +34,11 @@ async fn a_group_that_the_destination_forgot_comes_back_and_new_metadata_follows
     let _daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     let arrives = async |metadata: &str| {
         let wanted = BTreeMap::from([((topic.clone(), 0), (42, metadata.to_owned()))]);
-        poll_until("the offset arrives", async || {
-            let found = committed(destination, &group).await;
-            (found == wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
+        eventually!(
+            "the offset arrives",
+            [found = committed(destination, &group).await],
+            found == wanted
+        );
     };
     for metadata in ["a", "b"] {
         commit(source, &group, &[(&topic, 0, 42)], metadata).await;

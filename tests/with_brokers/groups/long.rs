@@ -1,10 +1,10 @@
 //! Groups whose coordinator is on a broker that is down. Kafka reports no error for them.
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, offset, set_share_offset, share_group, wait_offset};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::operate::{done, operate, refused, text};
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::settings::Settings;
 use crate::support::steps::produce;
@@ -73,9 +73,9 @@ async fn a_share_group_without_its_coordinator_is_named_and_stalls_no_other_grou
         wait_offset(&destination, "billing", "orders", position).await;
     }
 
-    poll_until("status names the share group", async || {
-        let status = text(&operate(&mut daemon, &["status"]).await.stdout);
-        status.contains("group workers").then_some(()).ok_or(status)
-    })
-    .await;
+    eventually!(
+        "status names the share group",
+        [status = text(&operate(&mut daemon, &["status"]).await.stdout)],
+        status.contains("group workers")
+    );
 }

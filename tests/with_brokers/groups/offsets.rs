@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{
     commit, commit_as, committed, coordinator, member, offset, set_share_offset, share_group,
@@ -86,13 +87,11 @@ async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
         ((topic.clone(), 1), (0, words())),
     ]);
     // One partition may be mirrored sooner than the other.
-    poll_until("both offsets arrive", async || {
-        let found = committed(destination, &group).await;
-        (found == wanted)
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "both offsets arrive",
+        [found = committed(destination, &group).await],
+        found == wanted
+    );
     wait_rounds(&mut daemon, "groups", 2).await;
     assert_eq!(committed(destination, &group).await, wanted);
     assert!(committed(destination, &elsewhere).await.is_empty());
@@ -458,21 +457,19 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     producer.produce(&topic, 0, &records(2, 1)).await;
     producer.send_offset(&direct, &group, &topic, 40).await;
     commit(source, &group, &[(&topic, 1, 90)], "").await;
-    poll_until("the finished commit arrives", async || {
-        let found = offset(destination, &group, &topic, 1).await;
-        (found == Some(90))
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
-    poll_until("the open commit is counted", async || {
-        let name = "truemirror_group_offsets_skipped_total";
-        let count = daemon.metric_sum(name, &[("reason", "unstable")]).await;
-        (count >= 2.0)
-            .then_some(())
-            .ok_or_else(|| count.to_string())
-    })
-    .await;
+    eventually!(
+        "the finished commit arrives",
+        [found = offset(destination, &group, &topic, 1).await],
+        found == Some(90)
+    );
+    eventually!(
+        "the open commit is counted",
+        [
+            name = "truemirror_group_offsets_skipped_total",
+            count = daemon.metric_sum(name, &[("reason", "unstable")]).await
+        ],
+        count >= 2.0
+    );
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(10));
     producer.commit().await;
     wait_offset(destination, &group, &topic, 40).await;
@@ -482,13 +479,11 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     commit(source, &group, &[(&topic, 0, 50)], "").await;
     let failures = ("truemirror_sync_failures_total", [("task", "groups")]);
     let before = daemon.metric_sum(failures.0, &failures.1).await;
-    poll_until("rounds fail", async || {
-        let count = daemon.metric_sum(failures.0, &failures.1).await - before;
-        (count >= 2.0)
-            .then_some(())
-            .ok_or_else(|| count.to_string())
-    })
-    .await;
+    eventually!(
+        "rounds fail",
+        [count = daemon.metric_sum(failures.0, &failures.1).await - before],
+        count >= 2.0
+    );
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(40));
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
     let words =
@@ -496,13 +491,11 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     assert!(shown.contains(&words), "{words} in\n{shown}");
     source.proxy().clear();
     wait_offset(destination, &group, &topic, 50).await;
-    poll_until("describe is without it", async || {
-        let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
-        (!shown.contains("mirror test, groups"))
-            .then_some(())
-            .ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "describe is without it",
+        [shown = done(&mut daemon, &["describe", "--mirror", "test"]).await],
+        !shown.contains("mirror test, groups")
+    );
     // It passed, and nobody was woken for it.
     assert_eq!(daemon.warnings(), Vec::<String>::new());
 }

@@ -1,5 +1,6 @@
 //! Groups that read a copy: they can move to its original, and they keep their place in a repair.
 
+use crate::eventually;
 use crate::security::acls::{self, ALL, ALLOW, GROUP, LITERAL, PREFIXED, TOPIC, rule};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{commit, committed, offset, wait_offset};
@@ -76,11 +77,11 @@ impl<'c> Sites<'c> {
 }
 
 async fn wait_end(cluster: &KafkaCluster, topic: &str, wanted: i64) {
-    poll_until("the copy has its records", async || {
-        let end = end_of(cluster, topic).await;
-        (end == wanted).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the copy has its records",
+        [end = end_of(cluster, topic).await],
+        end == wanted
+    );
 }
 
 /// Waits for a whole round that begins after this call. Each commit here needs a round of its own.

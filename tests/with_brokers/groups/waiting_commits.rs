@@ -4,7 +4,8 @@ use std::slice::from_ref;
 
 use serde_json::Value;
 
-use crate::support::daemon::{Daemon, config};
+use crate::eventually;
+use crate::support::daemon::{Daemon, config, known};
 use crate::support::ends::ends;
 use crate::support::groups::{commit, offset, wait_offset};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
@@ -136,13 +137,11 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
     billing.commit(30).await;
     trim(billing.source, &billing.orders, 30).await;
     billing.await_round("second").await;
-    poll_until("the age of the commit grows", async || {
-        let age = billing.verdict().await["commit_age_seconds"].as_f64();
-        (age > Some(2.0))
-            .then_some(())
-            .ok_or_else(|| format!("{age:?}"))
-    })
-    .await;
+    eventually!(
+        "the age of the commit grows",
+        [age = billing.verdict().await["commit_age_seconds"].as_f64()],
+        age > Some(2.0)
+    );
     let name = "truemirror_group_commit_age_seconds";
     assert!(billing.daemon.metric(name, &[("mirror", "test")]).await > 2.0);
 
@@ -152,7 +151,7 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
         said.contains("do not wipe the disks on the source"),
         "{said}"
     );
-    assert!(!said.contains("may skip work"), "{said}");
+    assert!(!said.contains(known("may skip work")), "{said}");
     assert_eq!(billing.copied_commit().await, Some(15));
     assert_eq!(billing.start_of_copy().await, 0);
 }
@@ -227,10 +226,9 @@ async fn a_busy_group_is_copied_between_the_rounds_for_all_groups() {
 
     // The commits in a paused topic stay behind, by an unknown time.
     topic_command(&mut billing.daemon, "pause", &billing.orders).await;
-    poll_until("the age is unknown", async || {
-        let status = text(&operate(&mut billing.daemon, &["status"]).await.stdout);
-        let is_unknown = status.contains("\nGroups    consumer offsets on");
-        is_unknown.then_some(()).ok_or(status)
-    })
-    .await;
+    eventually!(
+        "the age is unknown",
+        [status = text(&operate(&mut billing.daemon, &["status"]).await.stdout)],
+        status.contains("\nGroups    consumer offsets on")
+    );
 }

@@ -8,9 +8,9 @@ use super::page::{Page, Step};
 use super::secured_pair::Site;
 use super::team::{Application, Team};
 use super::terminal::{CONFIG, HAS_TASKS, READY, Terminal};
+use crate::eventually;
 use crate::security::acls::{DENY, all, create, delete, wait_rules};
 use crate::support::kafka::ConfigOf;
-use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::settings::Settings;
 use crate::support::steps::end_of;
@@ -143,20 +143,20 @@ impl Migration {
         self.old.kill_truemirror();
         self.new.kill_truemirror();
         for site in [&self.old, &self.new] {
-            poll_until("the group of truemirror is empty", async || {
-                let listed = site
-                    .kafka
-                    .admin(4, &ListGroupsRequest::default())
-                    .await
-                    .groups;
-                let own = listed
-                    .iter()
-                    .find(|group| group.group_id.as_str() == "truemirror");
+            eventually!(
+                "the group of truemirror is empty",
+                [
+                    listed = site
+                        .kafka
+                        .admin(4, &ListGroupsRequest::default())
+                        .await
+                        .groups,
+                    own = listed
+                        .iter()
+                        .find(|group| group.group_id.as_str() == "truemirror")
+                ],
                 own.is_none_or(|group| group.group_state.as_str() == "Empty")
-                    .then_some(())
-                    .ok_or_else(|| format!("{own:?}"))
-            })
-            .await;
+            );
         }
 
         for command in printed.lines().filter(|line| line.starts_with("kafka-")) {

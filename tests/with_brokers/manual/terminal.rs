@@ -10,6 +10,7 @@ use tokio::process::Command;
 
 use super::output;
 use super::page::Step;
+use crate::eventually;
 use crate::support::daemon::program;
 use crate::support::kafka::KafkaCluster;
 use crate::support::{HANG, poll_until, process};
@@ -132,13 +133,11 @@ impl Terminal {
 
     /// Repeats a command that is no step of a page, until it succeeds.
     pub(super) async fn wait_for(&self, line: &str) {
-        poll_until(line, async || {
-            let outcome = self.execute(line).await;
-            (outcome.code == Some(0))
-                .then_some(())
-                .ok_or(outcome.printed)
-        })
-        .await;
+        eventually!(
+            line,
+            [outcome = self.execute(line).await],
+            outcome.code == Some(0)
+        );
     }
 
     /// Starts a command that does not end by itself. Its output is appended to the file `log`.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::Instant;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config, series};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
@@ -33,19 +34,17 @@ async fn every_partition_counts_for_itself() {
         wait_mirrored(&mut daemon, &topic, index.parse().unwrap()).await;
         let labels = [("topic", topic.as_str()), ("partition", index)];
         // A status that shows a new state may come before the gauges are renewed.
-        poll_until("counters and gauges", async || {
-            let found = [
+        eventually!(
+            "counters and gauges",
+            [found = [
                 daemon
                     .metric("truemirror_records_mirrored_total", &labels)
                     .await,
                 daemon.metric("truemirror_lag_records", &labels).await,
                 daemon.metric("truemirror_partition_state", &labels).await,
-            ];
-            (found == [wanted, 0.0, 2.0])
-                .then_some(())
-                .ok_or_else(|| format!("{index}: {found:?}"))
-        })
-        .await;
+            ]],
+            found == [wanted, 0.0, 2.0]
+        );
     }
 }
 

@@ -1,5 +1,6 @@
 //! The status page of real processes. `tests/without_brokers` has the other tests of the page.
 
+use crate::eventually;
 use crate::failback::pairs::{start_pair, wait_standing_by};
 use crate::support::browser::{commands, document, shown, text};
 use crate::support::daemon::{Daemon, state_topic};
@@ -134,13 +135,11 @@ mod long {
             crate::support::daemon::ALL_LINES,
         );
         // Each look at the status would delay a debug build.
-        poll_until("all partitions are mirroring", async || {
-            let count = daemon.log_lines_with(&["mirroring mirror="]).len();
-            (count >= 5_000)
-                .then_some(())
-                .ok_or_else(|| count.to_string())
-        })
-        .await;
+        eventually!(
+            "all partitions are mirroring",
+            [count = daemon.log_lines_with(&["mirroring mirror="]).len()],
+            count >= 5_000
+        );
         shows(
             &mut daemon,
             "5,000 of 5,000 partitions are mirroring.",

@@ -3,6 +3,7 @@
 use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::Value;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::poll_until;
@@ -26,20 +27,19 @@ async fn an_idle_partition_learns_its_lag_again() {
     let before = begun(&daemon);
 
     signal(daemon.pid().unwrap(), "STOP");
-    poll_until("the group has no member", async || {
-        let listed = destination
-            .admin(4, &ListGroupsRequest::default())
-            .await
-            .groups;
-        let group = listed
-            .iter()
-            .find(|one| one.group_id.as_str() == state_topic(&[&topic]));
-        group
-            .is_none_or(|group| group.group_state.as_str() == "Empty")
-            .then_some(())
-            .ok_or_else(|| format!("{group:?}"))
-    })
-    .await;
+    eventually!(
+        "the group has no member",
+        [
+            listed = destination
+                .admin(4, &ListGroupsRequest::default())
+                .await
+                .groups,
+            group = listed
+                .iter()
+                .find(|one| one.group_id.as_str() == state_topic(&[&topic]))
+        ],
+        group.is_none_or(|group| group.group_state.as_str() == "Empty")
+    );
     signal(daemon.pid().unwrap(), "CONT");
     poll_until("the partition begins again", async || {
         (begun(&daemon) > before)

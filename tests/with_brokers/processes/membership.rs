@@ -19,6 +19,7 @@ use truemirror_kafka::membership::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, Membership, Wanted, boot_time,
 };
 
+use crate::eventually;
 use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
 use crate::support::proxy::Mode;
@@ -373,13 +374,11 @@ async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() 
     // Nothing is to be given up before there is another.
     let begin = Instant::now();
     let other = fleet.start("other", None);
-    poll_until("half of it is to be given up", async || {
-        let revoking = stuck.now().revoking.len();
-        (revoking == 6)
-            .then_some(())
-            .ok_or_else(|| format!("{revoking}"))
-    })
-    .await;
+    eventually!(
+        "half of it is to be given up",
+        [revoking = stuck.now().revoking.len()],
+        revoking == 6
+    );
     let took = fleet
         .settled("two share", &[&stuck, &other], || {
             let sizes = sizes(&[&stuck, &other]);
@@ -722,13 +721,11 @@ mod long {
                 // The end of the old session would cause a rebalance. Two heartbeats later the
                 // generation is still the same.
                 let first = new.handle.lease().last_contact().unwrap();
-                poll_until("two heartbeats", async || {
-                    let contact = new.handle.lease().last_contact().unwrap();
-                    (contact > first + Duration::from_secs(3))
-                        .then_some(())
-                        .ok_or_else(|| format!("{contact:?}"))
-                })
-                .await;
+                eventually!(
+                    "two heartbeats",
+                    [contact = new.handle.lease().last_contact().unwrap()],
+                    contact > first + Duration::from_secs(3)
+                );
                 sidecars.insert(id, new);
                 for sidecar in sidecars.values() {
                     assert_eq!(sidecar.now().generation, generation, "{}", sidecar.id);

@@ -167,8 +167,7 @@ mod long {
         wait_for_same_end(&from, &to, &names).await;
         assert_equal(&from, &to, &names, &CheckOptions::default()).await;
         for daemon in &sidecars {
-            let failed = daemon.log_lines_with(&["partition FAILED"]);
-            assert!(failed.is_empty(), "{failed:#?}");
+            daemon.assert_no_partition_failed();
         }
         let state = state_topic(&topics_of(&names, 0));
         let held = ends(&to, &state, "read_committed").await;

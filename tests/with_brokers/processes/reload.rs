@@ -5,6 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, another_mirror, config, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{described, done};
@@ -196,11 +197,11 @@ async fn wait_all(daemon: &mut Daemon, topic: &str, partitions: usize, state: &s
 
 async fn wait_retention(cluster: &KafkaCluster, topic: &str, wanted: &str) {
     let of = ConfigOf::Topic(topic.to_owned());
-    poll_until("retention.ms is restored", async || {
-        let found = cluster.describe_config(&of).await["retention.ms"].clone();
-        (found == wanted).then_some(()).ok_or(found)
-    })
-    .await;
+    eventually!(
+        "retention.ms is restored",
+        [found = cluster.describe_config(&of).await["retention.ms"].clone()],
+        found == wanted
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -287,7 +288,7 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
     done(&mut daemon, &stop).await;
     wait_all(&mut daemon, &left, 1, "STOPPED").await;
     wait_retention(destination, &left, "123456789").await;
-    assert_eq!(daemon.log_lines_with(&["different settings"]), [""; 0]);
+    daemon.assert_never_logged("different settings");
     end(&mut daemon).await;
 }
 
@@ -307,21 +308,20 @@ async fn sidecars_whose_files_differ_for_a_while_see_it_and_lose_nothing() {
     let mut one = Daemon::start(&named("one", &text));
     let mut other = Daemon::start(&named("other", &text));
     let wait_differs = async |daemon: &mut Daemon, members: f64, differ: f64| {
-        poll_until("the group is seen", async || {
-            let members = (
-                daemon.metric("truemirror_group_members", &[]).await,
-                members,
-            );
-            let differs = (
-                daemon.metric("truemirror_config_differs", &[]).await,
-                differ,
-            );
-            let right = members.0 == members.1 && differs.0 == differs.1;
-            right
-                .then_some(())
-                .ok_or_else(|| format!("{members:?} {differs:?}"))
-        })
-        .await;
+        eventually!(
+            "the group is seen",
+            [
+                members = (
+                    daemon.metric("truemirror_group_members", &[]).await,
+                    members,
+                ),
+                differs = (
+                    daemon.metric("truemirror_config_differs", &[]).await,
+                    differ,
+                )
+            ],
+            members.0 == members.1 && differs.0 == differs.1
+        );
     };
     for daemon in [&mut one, &mut other] {
         wait_differs(daemon, 2.0, 0.0).await;

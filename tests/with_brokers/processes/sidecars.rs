@@ -139,8 +139,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
-        let failed = daemon.log_lines_with(&["partition FAILED"]);
-        assert!(failed.is_empty(), "{failed:#?}");
+        daemon.assert_no_partition_failed();
     }
 }
 
@@ -250,8 +249,7 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
-        let failed = daemon.log_lines_with(&["partition FAILED"]);
-        assert!(failed.is_empty(), "{failed:#?}");
+        daemon.assert_no_partition_failed();
     }
 }
 
@@ -339,8 +337,7 @@ mod long {
         wait_for_same_end(&from, &to, &[&topic]).await;
         assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
         for daemon in [&mut one, &mut other] {
-            let failed = daemon.log_lines_with(&["partition FAILED"]);
-            assert!(failed.is_empty(), "{failed:#?}");
+            daemon.assert_no_partition_failed();
             let text = daemon.metrics().await.unwrap();
             let refused = text
                 .lines()

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::settings::Settings;
@@ -104,11 +104,7 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();
     // Without an authorizer, the broker shows the right on all topics.
-    assert!(
-        daemon
-            .log_lines_with(&["topics that truemirror cannot see"])
-            .is_empty()
-    );
+    daemon.assert_never_logged("topics that truemirror cannot see");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,11 +136,11 @@ async fn the_comparison_after_a_restart_reads_little_of_the_source() {
     }));
     source.proxy().add(Rule::on(FETCH, count));
     daemon.start_again();
-    poll_until("the backlog is copied", async || {
-        let end = end_of(destination, &topic).await;
-        (end == 4_000).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the backlog is copied",
+        [end = end_of(destination, &topic).await],
+        end == 4_000
+    );
     // Kafka's consumer has not read yet. Its answers would count too.
     let compared = fetched.load(Ordering::Relaxed) - BACKLOG_BYTES;
     assert!(compared < 400_000, "{compared} bytes");

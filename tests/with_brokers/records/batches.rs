@@ -11,6 +11,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
+use crate::eventually;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::ends;
@@ -338,13 +339,11 @@ async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole()
     produce(source, &bad, 0, &texts("flip me", 3)).await;
     let labels = [("topic", bad.as_str())];
     let corrupt = "truemirror_corrupt_batches_total";
-    poll_until("damage counted more than once", async || {
-        let counted = daemon.metric_sum(corrupt, &labels).await;
-        (counted > 1.0)
-            .then_some(())
-            .ok_or_else(|| counted.to_string())
-    })
-    .await;
+    eventually!(
+        "damage counted more than once",
+        [counted = daemon.metric_sum(corrupt, &labels).await],
+        counted > 1.0
+    );
     let damaged_for = scaled(Duration::from_secs(6), Duration::from_secs(60));
     tokio::time::sleep(damaged_for).await;
     produce(source, &good, 0, &texts("good", 5)).await;
@@ -473,13 +472,11 @@ async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
     wait_failed(&mut daemon, &topic, 0, &words).await;
     let neighbour_goes_on = async || {
         let before = end(destination, &topic, 1).await;
-        poll_until("the neighbour goes on", async || {
-            let now = end(destination, &topic, 1).await;
-            (now > before + 200)
-                .then_some(())
-                .ok_or_else(|| format!("{before} to {now}"))
-        })
-        .await;
+        eventually!(
+            "the neighbour goes on",
+            [now = end(destination, &topic, 1).await],
+            now > before + 200
+        );
     };
     // Batches in flight land behind the foreign record, which may take a while. The daemon sends no
     // batch after that.
@@ -720,11 +717,11 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
     produce(source, &topic, 1, &texts("more", 5)).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&good]).await;
-    poll_until("the neighbour has all records", async || {
-        let found = end(destination, &topic, 1).await;
-        (found == 8).then_some(()).ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "the neighbour has all records",
+        [found = end(destination, &topic, 1).await],
+        found == 8
+    );
     wait_mirrored(&mut daemon, &topic, 1).await;
     assert_eq!(end(destination, &topic, 0).await, 0, "nothing slips in");
     assert_eq!(daemon.metric_sum(refusals, &code).await, made);

@@ -1,6 +1,7 @@
 //! Two active clusters that mirror each other with prefixes: no command takes a copy for an
 //! original.
 
+use crate::eventually;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
@@ -31,13 +32,11 @@ async fn mirror(
 
     let copy = format!("{prefix}{topic}");
     wait_mirrored(&mut daemon, &copy, 0).await;
-    poll_until("the copy has all records", async || {
-        let found = read_all(&destination.direct_bootstrap(), &copy, "read_committed").await;
-        (found.len() == 10)
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "the copy has all records",
+        [found = read_all(&destination.direct_bootstrap(), &copy, "read_committed").await],
+        found.len() == 10
+    );
     daemon
 }
 

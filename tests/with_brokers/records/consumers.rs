@@ -10,12 +10,13 @@ use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tokio::time::Instant;
 
+use crate::eventually;
+use crate::support::HANG;
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::producer::{Producer, ProducerOptions, TestRecord};
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, start, trim};
-use crate::support::{HANG, poll_until};
 
 const WAIT: Duration = Duration::from_secs(20);
 
@@ -41,11 +42,11 @@ async fn hard_topic(source: &KafkaCluster, topic: &str) {
         }
     }
     // The last marker follows the answer to the abort.
-    poll_until("the last marker", async || {
-        let end = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0].1;
-        (end == 80).then_some(()).ok_or_else(|| end.to_string())
-    })
-    .await;
+    eventually!(
+        "the last marker",
+        [end = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0].1],
+        end == 80
+    );
     trim(source, topic, 8).await;
 }
 

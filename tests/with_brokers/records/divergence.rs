@@ -108,7 +108,7 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
     produce(source, &topic, 0, &records(2, 5)).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
-    assert_eq!(daemon.log_lines_with(&["FAILED"]), Vec::<String>::new());
+    daemon.assert_no_partition_failed();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,8 +17,9 @@ use rdkafka::util::current_time_millis as now;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use tokio::time::{Instant, sleep};
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
-use crate::support::daemon::{Daemon, config, verified};
+use crate::support::daemon::{Daemon, config, known, verified};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::producer::{
@@ -126,10 +127,10 @@ async fn run(seeds: &[u64]) {
             .records;
     }
     for topic in topics.iter().filter(|topic| !topic.trimmed) {
-        let said = daemon.log_lines_with(&["removed these offsets", &topic.name]);
+        let said = daemon.log_lines_with(&[known("to_offset"), &topic.name]);
         assert!(said.is_empty(), "seed {}: {said:#?}", topic.plan.seed);
     }
-    for words in ["partition FAILED", "panicked"] {
+    for words in [known("retry_in"), "panicked"] {
         let said = daemon.log_lines_with(&[words]);
         assert!(said.is_empty(), "{said:#?}");
     }
@@ -263,14 +264,14 @@ async fn arrived(
     let to = destination.direct_bootstrap();
     // A marker follows the answer to a commit: until then its records are not seen.
     for topic in topics {
-        poll_until("all is decided", async || {
-            let stable = ends(&from, topic, "read_committed").await[&0].1;
-            let end = ends(&from, topic, "read_uncommitted").await[&0].1;
-            (stable == end)
-                .then_some(())
-                .ok_or_else(|| format!("{topic}: {stable} of {end}"))
-        })
-        .await;
+        eventually!(
+            "all is decided",
+            [
+                stable = ends(&from, topic, "read_committed").await[&0].1,
+                end = ends(&from, topic, "read_uncommitted").await[&0].1
+            ],
+            stable == end
+        );
     }
     wait_for_same_end(&from, &to, topics).await;
 }

@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::wait_for_same_end;
@@ -58,11 +59,11 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
     loop {
         // The request of a killed process still grows the log, so only growth after a resume
         // counts.
-        poll_until("a resume", async || {
-            let resumes = daemon.log_lines_with(&[": mirroring mirror="]).len();
-            (resumes > kills).then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        eventually!(
+            "a resume",
+            [resumes = daemon.log_lines_with(&[": mirroring mirror="]).len()],
+            resumes > kills
+        );
         let last = end_of(destination, &topic).await.clamp(10, hole_end - 1);
         let reached = poll_until("more fillers", async || {
             let end = end_of(destination, &topic).await;
@@ -86,8 +87,7 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
         "the hole was filled too soon: {kills} kills"
     );
     equal(source, destination, &[&topic]).await;
-    let failed = daemon.log_lines_with(&["partition FAILED"]);
-    assert!(failed.is_empty(), "{failed:#?}");
+    daemon.assert_no_partition_failed();
 }
 
 /// Transactions of a few records, every third aborted, until it is told to stop.
@@ -186,8 +186,7 @@ mod long {
         stop.store(true, Ordering::Relaxed);
         eprintln!("transactions: {:?}", load.join_all().await);
         equal(source, destination, &[&topic]).await;
-        let failed = daemon.log_lines_with(&["partition FAILED"]);
-        assert!(failed.is_empty(), "{failed:#?}");
+        daemon.assert_no_partition_failed();
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -221,8 +220,7 @@ mod long {
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         equal(source, destination, &names).await;
         for daemon in &daemons {
-            let failed = daemon.log_lines_with(&["partition FAILED"]);
-            assert!(failed.is_empty(), "{failed:#?}");
+            daemon.assert_no_partition_failed();
         }
     }
 }

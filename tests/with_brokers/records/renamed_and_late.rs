@@ -1,5 +1,6 @@
 //! Copies with a prefix, and copies that begin late.
 
+use crate::eventually;
 use crate::security::acls::{all, create, guarded_pair, read};
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
@@ -207,11 +208,9 @@ async fn a_late_start_leaves_out_no_later_topic_and_no_record_behind_a_wrong_clo
 }
 
 async fn wait_for_lines(cluster: &KafkaCluster, topic: &str, count: usize) {
-    poll_until("the copy has only the new records", async || {
-        let found = lines(cluster, topic).await;
-        (found.len() == count)
-            .then_some(())
-            .ok_or_else(|| format!("{found:#?}"))
-    })
-    .await;
+    eventually!(
+        "the copy has only the new records",
+        [found = lines(cluster, topic).await],
+        found.len() == count
+    );
 }

@@ -12,6 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::append::producer_id;
 use truemirror_domain::types::TopicPartition;
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal, read_all};
 use crate::support::client::call;
 use crate::support::daemon::{Daemon, config, series};
@@ -74,13 +75,11 @@ async fn transaction(
 
 /// Waits until the log ends with a marker at this offset: it follows the answer to the commit.
 async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
-    poll_until("the marker", async || {
-        let end = end_of(cluster, topic).await;
-        (end == offset + 1)
-            .then_some(())
-            .ok_or_else(|| format!("the log ends at {end}"))
-    })
-    .await;
+    eventually!(
+        "the marker",
+        [end = end_of(cluster, topic).await],
+        end == offset + 1
+    );
 }
 
 /// Waits for equal ends, and compares every record by the rule for compacted topics.
@@ -236,18 +235,18 @@ async fn small_transactions_are_no_gaps() {
         0.0
     );
     // 50 markers and 10 aborted records. The last answer may be on its way.
-    poll_until("all is counted", async || {
-        let filled = "truemirror_offsets_filled_total";
-        let mirrored = "truemirror_records_mirrored_total";
-        let found = [
-            daemon.metric_sum(filled, &[]).await,
-            daemon.metric_sum(mirrored, &[]).await,
-        ];
-        (found == [60.0, 40.0])
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "all is counted",
+        [
+            filled = "truemirror_offsets_filled_total",
+            mirrored = "truemirror_records_mirrored_total",
+            found = [
+                daemon.metric_sum(filled, &[]).await,
+                daemon.metric_sum(mirrored, &[]).await,
+            ]
+        ],
+        found == [60.0, 40.0]
+    );
 }
 
 // ---- compaction
@@ -350,7 +349,7 @@ async fn a_destination_that_cleans_as_well_is_gone_on_with() {
             restart(&mut daemon).await;
         }
     }
-    assert!(daemon.log_lines_with(&["FAILED"]).is_empty());
+    daemon.assert_no_partition_failed();
 }
 
 // ---- logs that begin above 0
@@ -640,13 +639,11 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
     assert!(shown.contains("waiting for a transaction"), "{shown}");
     let seconds = "truemirror_open_transaction_seconds";
-    poll_until("the metric", async || {
-        let found = series(&daemon.metrics().await?, seconds, &[("topic", &topic)]);
-        (found.len() == 1 && found[0] >= 0.0)
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "the metric",
+        [found = series(&daemon.metrics().await?, seconds, &[("topic", &topic)])],
+        found.len() == 1 && found[0] >= 0.0
+    );
     // The command that the message recommends aborts the transaction.
     source
         .tool(
@@ -778,13 +775,11 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     let uncertain = "truemirror_uncertain";
-    poll_until("the metric", async || {
-        let found = series(&daemon.metrics().await?, uncertain, &[("topic", &topic)]);
-        (!found.is_empty())
-            .then_some(())
-            .ok_or_else(|| "none yet".into())
-    })
-    .await;
+    eventually!(
+        "the metric",
+        [found = series(&daemon.metrics().await?, uncertain, &[("topic", &topic)])],
+        !found.is_empty()
+    );
     let labels = [("topic", topic.as_str())];
     assert_eq!(daemon.metric(uncertain, &labels).await, 0.0);
     crate::support::steps::end(&mut daemon).await;

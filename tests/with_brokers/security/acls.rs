@@ -8,6 +8,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, done, planned};
@@ -112,12 +113,11 @@ pub(crate) async fn create(cluster: &KafkaCluster, rules: &[Rule]) {
     let answer = cluster.admin(3, &request).await;
     let created = answer.results.iter().all(|result| result.error_code == 0);
     assert!(created, "{answer:?}");
-    poll_until("the rules are known", async || {
-        let found = all(cluster).await;
-        let known = rules.iter().all(|rule| found.contains(rule));
-        known.then_some(()).ok_or_else(|| format!("{found:#?}"))
-    })
-    .await;
+    eventually!(
+        "the rules are known",
+        [found = all(cluster).await],
+        rules.iter().all(|rule| found.contains(rule))
+    );
 }
 
 /// Removes one rule, or all.
@@ -178,13 +178,11 @@ pub(crate) async fn all(cluster: &KafkaCluster) -> BTreeSet<Rule> {
 /// Waits until a cluster has exactly these rules.
 pub(crate) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
     let wanted: BTreeSet<Rule> = wanted.iter().cloned().collect();
-    poll_until("the rules are there", async || {
-        let found = all(cluster).await;
-        (found == wanted)
-            .then_some(())
-            .ok_or_else(|| format!("{found:#?}"))
-    })
-    .await;
+    eventually!(
+        "the rules are there",
+        [found = all(cluster).await],
+        found == wanted
+    );
 }
 
 /// Says each look at rules.
@@ -408,13 +406,11 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
     let copied = "truemirror_acls_copied_total";
     assert_eq!(daemon.metric_sum(copied, &[]).await, 0.0);
     delete(destination, Some(&three)).await;
-    poll_until("it is copied again", async || {
-        let count = daemon.metric_sum(copied, &[]).await;
-        (count >= 1.0)
-            .then_some(())
-            .ok_or_else(|| count.to_string())
-    })
-    .await;
+    eventually!(
+        "it is copied again",
+        [count = daemon.metric_sum(copied, &[]).await],
+        count >= 1.0
+    );
     wait_rules(destination, &left).await;
     // Failed over, the rules are what the clients here live by; and so they are without the mirror.
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
@@ -422,13 +418,11 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
     delete(source, None).await;
     wait_looks(&daemon, "ACLs stay as they are").await;
     delete_when_restored(&mut daemon).await;
-    poll_until("the log says that the copied ACL stays", async || {
-        let said = daemon.log_lines_with(&["INFO", "synced ACLs remain", "acls=1"]);
-        (said.len() == 1)
-            .then_some(())
-            .ok_or_else(|| format!("{said:?}"))
-    })
-    .await;
+    eventually!(
+        "the log says that the copied ACL stays",
+        [said = daemon.log_lines_with(&["INFO", "synced ACLs remain", "acls=1"])],
+        said.len() == 1
+    );
     assert_eq!(all(destination).await, left.iter().cloned().collect());
     assert_quiet(&daemon);
 }

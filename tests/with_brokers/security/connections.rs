@@ -14,9 +14,10 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::eventually;
 use crate::security::acls::{DESCRIBE, DESCRIBE_CONFIGS, READ};
 use crate::support::checker::{CheckOptions, assert_equal};
-use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::daemon::{Daemon, config, known, state_topic};
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{self, operate, text};
@@ -290,8 +291,7 @@ mod long {
             wait_for_same_end(&from, &to, &[&topic]).await;
             assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
             assert_quiet(&daemon);
-            let lost = daemon.log_lines_with(&["connection lost"]);
-            assert!(lost.is_empty(), "{lost:#?}");
+            daemon.assert_never_logged("in_flight");
             daemon.terminate().await;
         }
         assert!(endpoint.given() >= 3, "{} tokens", endpoint.given());
@@ -346,16 +346,11 @@ mod long {
         source.start_again(1);
         source.wait_ready().await;
         produce(2).await;
-        poll_until(
+        eventually!(
             "a warning says that the old file content stays in use",
-            async || {
-                let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
-                (kept.len() == 1)
-                    .then_some(())
-                    .ok_or_else(|| format!("{kept:?}"))
-            },
-        )
-        .await;
+            [kept = daemon.log_lines_with(&["WARN", "the old content stays in use"])],
+            kept.len() == 1
+        );
 
         // A new pair, and a new password.
         install(&second);
@@ -674,7 +669,8 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     poll_until("both members answer", async || {
         let (code, words) = command(&mut one, &describe, &olga).await;
         assert_eq!(code, Some(0), "{words}");
-        let both = words.contains("8 partitions: 8 MIRRORING") && !words.contains("not respond");
+        let both =
+            words.contains("8 partitions: 8 MIRRORING") && !words.contains(known("not respond"));
         both.then_some(()).ok_or(words)
     })
     .await;
@@ -911,16 +907,18 @@ async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
     }
     let mut daemon = Daemon::start(&text);
     wait_for_same_end(&source.direct_bootstrap(), &to, &[&all]).await;
-    poll_until("the right to quotas is missed", async || {
-        let words = [
-            "client quotas are not synced",
-            "the source: DescribeClientQuotas",
-            "--operation DescribeConfigs --cluster",
-        ];
-        let found = daemon.log_lines_with(&words).len();
-        (found == 1).then_some(()).ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "the right to quotas is missed",
+        [
+            words = [
+                "client quotas are not synced",
+                "the source: DescribeClientQuotas",
+                "--operation DescribeConfigs --cluster",
+            ],
+            found = daemon.log_lines_with(&words).len()
+        ],
+        found == 1
+    );
     let said = |status: &Value, topic: &str, words: &str| {
         let topic_errors = status["mirrors"][0]["topic_errors"].to_string();
         let partitions = partitions(status)

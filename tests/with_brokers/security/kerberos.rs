@@ -91,6 +91,7 @@ mod long {
     use super::{
         NEW_DATABASE, enter_realm, kerberos_cluster, login_module, start_kdc, start_realm,
     };
+    use crate::eventually;
     use crate::support::daemon::{Daemon, config};
     use crate::support::fake_broker::FakeBroker;
     use crate::support::namespace::shell;
@@ -169,13 +170,11 @@ mod long {
     }
 
     async fn until_logged(directory: &Path, words: &[&str], times: usize) {
-        poll_until(&format!("the KDC logs {words:?}"), async || {
-            let count = count_logged(directory, words);
-            (count >= times)
-                .then_some(())
-                .ok_or_else(|| count.to_string())
-        })
-        .await;
+        eventually!(
+            &format!("the KDC logs {words:?}"),
+            [count = count_logged(directory, words)],
+            count >= times
+        );
     }
 
     async fn until_serving(directory: &Path) {
@@ -437,7 +436,7 @@ mod long {
             (count >= 16).then_some(()).ok_or_else(|| count.to_string())
         })
         .await;
-        assert_eq!(daemon.log_lines_with(&["GSSAPI authentication"]), [""; 0]);
+        daemon.assert_never_logged("GSSAPI authentication");
         process::kill_and_reap(&mut kdc);
     }
 }

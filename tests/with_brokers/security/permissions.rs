@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::configs::quotas::{self, set_quota, wait_quotas};
 use crate::configs::topic_configs::{set, wait_has};
+use crate::eventually;
 use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{self, Rule};
 use crate::security::connections;
@@ -299,11 +300,13 @@ mod long {
             let warned = lines.iter().filter(|line| line.contains(" WARN "));
             eprintln!("{:#?}", warned.collect::<Vec<_>>());
         }
-        poll_until("no job has anything to say any more", async || {
-            let shown = done(&mut one, &["describe", "--mirror", "test"]).await;
-            let said = shown.contains("mirror test, ");
-            (!said).then_some(()).ok_or(shown)
-        })
-        .await;
+        eventually!(
+            "no job has anything to say any more",
+            [
+                shown = done(&mut one, &["describe", "--mirror", "test"]).await,
+                said = shown.contains("mirror test, ")
+            ],
+            !said
+        );
     }
 }

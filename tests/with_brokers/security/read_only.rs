@@ -12,6 +12,7 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue, TopicValue};
 use truemirror_domain::types::TopicId;
 
+use crate::eventually;
 use crate::manual::page::Page;
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, Rule, TOPIC, TRANSACTIONAL_ID, WRITE, all,
@@ -21,7 +22,6 @@ use crate::states::fixtures::{make_state_topic, partition_key, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, described, done, offline};
-use crate::support::poll_until;
 use crate::support::process::{free_port, signal};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
@@ -117,11 +117,11 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     wait_mirrored(&mut daemon, &topic, 0).await;
     let mirrored = [own.clone(), copied.clone(), deny(&topic)];
     wait_rules(destination, &mirrored).await;
-    poll_until("it is shown", async || {
-        let shown = is_shown_denied(&mut daemon, &topic).await;
-        shown.then_some(()).ok_or_else(|| "not yet".to_owned())
-    })
-    .await;
+    eventually!(
+        "it is shown",
+        [shown = is_shown_denied(&mut daemon, &topic).await],
+        shown
+    );
     let shown = done(&mut daemon, &["describe"]).await;
     assert!(
         shown.contains(&format!("{topic}: read-only while mirrored")),
@@ -346,11 +346,11 @@ async fn another_file_lifts_and_denies() {
     wait_rules(destination, &[]).await;
     produce(source, &stays, 0, &records(1, 100)).await;
     arrives(source, destination, &[&stays]).await;
-    poll_until("it is shown", async || {
-        let shown = is_shown_denied(&mut daemon, &stays).await;
-        (!shown).then_some(()).ok_or_else(|| "not yet".to_owned())
-    })
-    .await;
+    eventually!(
+        "it is shown",
+        [shown = is_shown_denied(&mut daemon, &stays).await],
+        !shown
+    );
 
     reload(&daemon, one_topic);
     wait_rules(destination, &[deny(&stays)]).await;
@@ -414,13 +414,11 @@ async fn without_an_authorizer_it_is_said_and_mirrored() {
     arrives(source, destination, &[&topic]).await;
     wait_hindered(&mut daemon, "has no authorizer").await;
     let failures = "truemirror_sync_failures_total";
-    poll_until("several looks", async || {
-        let count = daemon.metric_sum(failures, &[("task", "read_only")]).await;
-        (count >= 3.0)
-            .then_some(())
-            .ok_or_else(|| count.to_string())
-    })
-    .await;
+    eventually!(
+        "several looks",
+        [count = daemon.metric_sum(failures, &[("task", "read_only")]).await],
+        count >= 3.0
+    );
     let said = daemon.log_lines_with(&["no authorizer"]);
     assert_eq!(said.len(), 1, "{said:#?}");
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;

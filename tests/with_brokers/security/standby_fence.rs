@@ -1,6 +1,7 @@
 //! The fence of `fence_standby`, and the ways out of it. At the standby the producer is the user
 //! `mirror`, who is no super user.
 
+use crate::eventually;
 use crate::failback::pairs::wait_status;
 use crate::manual::page::Page;
 use crate::security::acls::{
@@ -10,7 +11,6 @@ use crate::security::read_only::{allow, assert_refused, deny, stranger};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::done;
-use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::records;
 use crate::support::settings::{Settings, fill_in};
@@ -97,10 +97,7 @@ async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
         .produce(&topic, 0, &records(4, 1))
         .await;
     assert!(end_of(standby, &topic).await >= 14);
-    assert_eq!(
-        daemon.log_lines_with(&["destination topic deleted"]),
-        [""; 0]
-    );
+    daemon.assert_never_logged("deleted_topic_id");
 
     done(
         &mut daemon,
@@ -108,13 +105,11 @@ async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
     )
     .await;
     let fence = rule((TOPIC, topic.as_str(), LITERAL), "mirror", "*", WRITE, DENY);
-    poll_until("the standby is fenced again", async || {
-        let acls = all(standby).await;
+    eventually!(
+        "the standby is fenced again",
+        [acls = all(standby).await],
         acls.contains(&fence)
-            .then_some(())
-            .ok_or_else(|| format!("{acls:?}"))
-    })
-    .await;
+    );
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     arrives(active, standby, &[&topic]).await;
 }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use crate::eventually;
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, delete, guarded_pair,
     read, rule, wait_rules,
@@ -11,7 +12,6 @@ use crate::security::read_only::{allow, assert_refused, deny, stranger};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::{check, done, operate, refused, text};
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::security::{PASSWORD, add_scram_user, secret_file};
 use crate::support::settings::Settings;
@@ -106,11 +106,11 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
         DENY,
     ));
     assert_eq!(all(home).await, replaced);
-    poll_until("the first mirror has no fence", async || {
-        let shown = done(&mut forth, &["describe"]).await;
-        (!shown.contains(&command)).then_some(()).ok_or(shown)
-    })
-    .await;
+    eventually!(
+        "the first mirror has no fence",
+        [shown = done(&mut forth, &["describe"]).await],
+        !shown.contains(&command)
+    );
 
     refused(&mut back, &SWITCH, "would be the first ACL").await;
     create(standby, &[read(&topic, "u")]).await;
@@ -232,14 +232,11 @@ async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
     wait_rounds(&mut daemon, "read_only", 2).await;
 
     delete(standby, Some(&deny(&topic))).await;
-    poll_until("status has the task", async || {
-        let printed = text(&operate(&mut daemon, &["status"]).await.stdout);
-        printed
-            .contains("STRIMZI_IGNORED_USERS_PATTERN")
-            .then_some(())
-            .ok_or(printed)
-    })
-    .await;
+    eventually!(
+        "status has the task",
+        [printed = text(&operate(&mut daemon, &["status"]).await.stdout)],
+        printed.contains("STRIMZI_IGNORED_USERS_PATTERN")
+    );
     wait_rules(standby, &[deny(&topic)]).await;
 }
 

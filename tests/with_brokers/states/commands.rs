@@ -9,6 +9,7 @@ use truemirror_domain::state_topic::route::of_mirror;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{MirrorValue, StateKey, StateValue};
 
+use crate::eventually;
 use crate::states::fixtures::{STATE_PARTITIONS, state_record};
 use crate::states::recovery::read_state;
 use crate::support::checker::{CheckOptions, assert_equal, read_all};
@@ -161,22 +162,17 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
         .filter(|line| !theirs.contains(line))
         .collect();
     assert!(foreign.is_empty(), "{foreign:#?}");
-    // The effective configs of an ordinary topic with these settings.
-    let ordinary = unique("ordinary");
-    destination.create_topic(&ordinary, 1, 1, &own).await;
-    let wanted = destination
-        .describe_config(&ConfigOf::Topic(ordinary))
+    let wanted = source
+        .describe_config(&ConfigOf::Topic(topic.clone()))
         .await;
     assert!(own.iter().all(|(key, value)| wanted[*key] == *value));
-    poll_until("its configs are its own", async || {
-        let found = destination
+    eventually!(
+        "its configs are its own",
+        [found = destination
             .describe_config(&ConfigOf::Topic(topic.clone()))
-            .await;
-        (found == wanted)
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+            .await],
+        found == wanted
+    );
     produce(destination, &topic, 0, &records(3, 10)).await;
     assert_eq!(end_of(destination, &topic).await, end + 10);
     restart(&mut daemon).await;
@@ -293,11 +289,11 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
         }
     })
     .await;
-    poll_until("the list leaves the mirror out", async || {
-        let listed = done(&mut daemon, &["list"]).await;
-        (listed == "No mirrors found\n").then_some(()).ok_or(listed)
-    })
-    .await;
+    eventually!(
+        "the list leaves the mirror out",
+        [listed = done(&mut daemon, &["list"]).await],
+        listed == "No mirrors found\n"
+    );
     let all = ["start", "--mirror", "test", "--all"];
     for start in [&start[..], &all] {
         refused(&mut daemon, start, "restart its processes").await;
@@ -353,14 +349,12 @@ async fn a_topic_that_is_used_for_something_else_is_not_taken_for_the_state_topi
     let others = [("cleanup.policy", "delete")];
     destination.create_topic(&state, 4, 1, &others).await;
     let mut daemon = start(source, destination, &[&topic]);
-    poll_until("it is said", async || {
-        let said =
-            daemon.log_lines_with(&["ERROR", "cleanup.policy=delete", "cleanup.policy=compact"]);
-        (said.len() == 1)
-            .then_some(())
-            .ok_or_else(|| format!("{said:?}"))
-    })
-    .await;
+    eventually!(
+        "it is said",
+        [said =
+            daemon.log_lines_with(&["ERROR", "cleanup.policy=delete", "cleanup.policy=compact"])],
+        said.len() == 1
+    );
     assert_eq!(daemon.get("/readyz").await.unwrap().0, 503);
     let compact = [("cleanup.policy", Some("compact"))];
     destination
@@ -415,12 +409,11 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let mut mirrors = status["mirrors"].as_array().unwrap().iter();
     let other = mirrors.find(|mirror| !mirror["topic_errors"].as_array().unwrap().is_empty());
     let other = other.unwrap()["name"].as_str().unwrap();
-    poll_until("it can be forgotten at once", async || {
-        let output = operate(&mut daemon, &["delete", "--mirror", other, "--dry-run"]).await;
-        let success = output.status.success();
-        success.then_some(()).ok_or_else(|| format!("{output:?}"))
-    })
-    .await;
+    eventually!(
+        "it can be forgotten at once",
+        [output = operate(&mut daemon, &["delete", "--mirror", other, "--dry-run"]).await],
+        output.status.success()
+    );
     produce(source, &topic, 0, &records(2, 20)).await;
     let from = source.bootstrap();
     let to = destination.bootstrap();

@@ -23,6 +23,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValu
 use truemirror_kafka::network::peer::Peers;
 use truemirror_wire::mirror_rpc::ReadMirrorStatesPartitionResult;
 
+use crate::eventually;
 use crate::states::fixtures::{
     STATE_PARTITIONS, make_state_topic, partition_key, read_request, state_record,
 };
@@ -326,13 +327,12 @@ async fn a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     destination.delete_topic(&state).await;
     produce(source, &moving, 0, &records(3, 5)).await;
     arrives(source, destination, &[&moving]).await;
-    poll_until("the states are in a topic again", async || {
-        let found = destination.partitions(&state).await?;
-        let led = found.len() == STATE_PARTITIONS as usize
-            && found.values().all(|view| view.leader.is_some());
-        led.then_some(()).ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "the states are in a topic again",
+        [found = destination.partitions(&state).await?],
+        found.len() == STATE_PARTITIONS as usize
+            && found.values().all(|view| view.leader.is_some())
+    );
     // All of it: what is wanted of topics may stand in another state partition than their states.
     poll_until("ready", async || match daemon.get("/readyz").await? {
         (200, _) => Ok(()),
@@ -553,12 +553,11 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     let said = daemon.log_lines_with(&["ERROR", "mirror halted"]);
     assert_eq!(said.len(), 1, "{said:#?}");
     assert_eq!(end_of(destination, &topic).await, 55);
-    poll_until("it is written down", async || {
-        let found = read_state(&mut daemon, &topic).await;
-        let failed = found.state == PartitionState::Failed.number() && found.retry_attempt == -1;
-        failed.then_some(()).ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "it is written down",
+        [found = read_state(&mut daemon, &topic).await],
+        found.state == PartitionState::Failed.number() && found.retry_attempt == -1
+    );
     end(&mut daemon).await;
     // `plan` also accepts the confirmation that the error message recommends.
     let text = std::fs::read_to_string(daemon.config_file()).unwrap();
@@ -601,11 +600,11 @@ async fn new_partitions_are_followed_and_a_wider_destination_is_left_untouched()
     for partition in 0..6 {
         produce(source, &grown, partition, &records(2, 10)).await;
     }
-    poll_until("six partitions at the destination", async || {
-        let count = destination.partitions(&grown).await?.len();
-        (count == 6).then_some(()).ok_or_else(|| count.to_string())
-    })
-    .await;
+    eventually!(
+        "six partitions at the destination",
+        [count = destination.partitions(&grown).await?.len()],
+        count == 6
+    );
     arrives(source, destination, &[&grown]).await;
     for partition in 0..6 {
         wait_mirrored(&mut daemon, &grown, partition).await;
@@ -723,13 +722,11 @@ async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
     damage("spoilt for now").await;
     let failed_twice = |state: &str, attempt| state == "FAILED" && attempt >= 2;
     let before = wait_attempt(&mut daemon, &topic, failed_twice, |_, _| true).await;
-    poll_until("the attempts are written down", async || {
-        let found = read_state(&mut daemon, &topic).await;
-        (i64::from(found.retry_attempt) >= before)
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "the attempts are written down",
+        [found = read_state(&mut daemon, &topic).await],
+        i64::from(found.retry_attempt) >= before
+    );
     restart(&mut daemon).await;
     let counts_on = |state: &str, attempt| state != "FAILED" || attempt >= before;
     let more = |state: &str, attempt| state == "FAILED" && attempt > before;
@@ -738,12 +735,11 @@ async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
     arrives(source, destination, &[&topic]).await;
     let well = |state: &str, attempt| state == "MIRRORING" && attempt == 0;
     wait_attempt(&mut daemon, &topic, well, |_, _| true).await;
-    poll_until("0 is written down", async || {
-        let found = read_state(&mut daemon, &topic).await;
-        let right = found.retry_attempt == 0 && found.state == PartitionState::Mirroring.number();
-        right.then_some(()).ok_or_else(|| format!("{found:?}"))
-    })
-    .await;
+    eventually!(
+        "0 is written down",
+        [found = read_state(&mut daemon, &topic).await],
+        found.retry_attempt == 0 && found.state == PartitionState::Mirroring.number()
+    );
 
     end(&mut daemon).await;
     reconfigure(&daemon, |file| file.set("mirror.retry.max_attempts", 2));
@@ -815,11 +811,11 @@ async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
         let daemon =
             daemon.get_or_insert_with(|| start(source, destination, &[&format!("{prefix}-.*")]));
         let before = proxy.applied();
-        poll_until("an answer with null", async || {
-            let met = proxy.applied() > before;
-            met.then_some(()).ok_or_else(|| "not yet".into())
-        })
-        .await;
+        eventually!(
+            "an answer with null",
+            [applied = proxy.applied()],
+            applied > before
+        );
         let rate = proxy.rate(api_key, COUNTED_FOR).await;
         eprintln!("api {api_key}: {rate:.1} answers with null per second");
         assert!(rate < 7.0, "{rate} answers with null per second");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, committed};
 use crate::support::kafka::{shared_pair, unique};
@@ -57,13 +58,11 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     })
     .await;
     for number in [0, groups / 2, groups - 1] {
-        poll_until("the offsets of a group", async || {
-            let found = committed(destination, &group(number)).await;
-            (found.len() == offsets.len() && found.values().all(|(offset, _)| *offset == 7))
-                .then_some(())
-                .ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
+        eventually!(
+            "the offsets of a group",
+            [found = committed(destination, &group(number)).await],
+            found.len() == offsets.len() && found.values().all(|(offset, _)| *offset == 7)
+        );
     }
     let what = format!("the longest round of {groups} groups with {PARTITIONS} offsets each");
     hold_to(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, beside, config, member};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::{described, done};
@@ -30,13 +31,14 @@ fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], i
 /// Waits until one of them describes all partitions in this state, and says so of those of the
 /// others too.
 async fn wait_described(daemon: &mut Daemon, state: &str) {
-    poll_until(&format!("all are described {state}"), async || {
-        let shown = described(daemon).await;
-        let there = shown.iter().filter(|one| one["state"] == state).count();
-        let right = there == 12;
-        right.then_some(()).ok_or_else(|| format!("{shown:#?}"))
-    })
-    .await;
+    eventually!(
+        &format!("all are described {state}"),
+        [
+            shown = described(daemon).await,
+            there = shown.iter().filter(|one| one["state"] == state).count()
+        ],
+        there == 12
+    );
 }
 
 /// Waits until each of the three mirrors what its own broker leads, so many partitions of these
@@ -137,17 +139,17 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     for daemon in [&mut one, &mut two, &mut three] {
         let before = partitions(&daemon.status().await.unwrap()).len();
         restart(daemon).await;
-        poll_until("it has its work back", async || {
-            let status = daemon.status().await?;
-            let now = (
-                partitions(&status).len(),
-                count(&status, "MIRRORING") + count(&status, "STOPPED"),
-            );
-            (now == (before, before))
-                .then_some(())
-                .ok_or_else(|| format!("{now:?}"))
-        })
-        .await;
+        eventually!(
+            "it has its work back",
+            [
+                status = daemon.status().await?,
+                now = (
+                    partitions(&status).len(),
+                    count(&status, "MIRRORING") + count(&status, "STOPPED"),
+                )
+            ],
+            now == (before, before)
+        );
     }
     assert_flowed("in a rolling restart", seen, Duration::from_secs(3)).await;
 
@@ -230,7 +232,6 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     arrives(source, destination, &[&topic]).await;
     assert_eq!(end_of(destination, &single).await, 10);
     for daemon in [&one, &two, &three] {
-        let failed = daemon.log_lines_with(&["partition FAILED"]);
-        assert!(failed.is_empty(), "{failed:#?}");
+        daemon.assert_no_partition_failed();
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::ends::{ends, wait_for_same_end};
@@ -114,8 +115,7 @@ async fn freeze(
         &CheckOptions::default(),
     )
     .await;
-    let failed = daemon.log_lines_with(&["partition FAILED"]);
-    assert!(failed.is_empty(), "{failed:#?}");
+    daemon.assert_no_partition_failed();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,15 +150,13 @@ async fn a_second_signal_ends_it_at_once(
     let load = Load::start(&source.bootstrap(), 1_000, &[(topic.to_owned(), 0)]);
     let mut daemon = start(source, destination, &[topic]);
     // An append connection must be there: one that is still being made has nothing unanswered.
-    poll_until("records flow", async || {
-        let mirrored = daemon
+    eventually!(
+        "records flow",
+        [mirrored = daemon
             .metric_sum("truemirror_records_mirrored_total", &[])
-            .await;
-        (mirrored > 0.0)
-            .then_some(())
-            .ok_or_else(|| "none mirrored".into())
-    })
-    .await;
+            .await],
+        mirrored > 0.0
+    );
     let frozen = destination.leader_of(topic, 0).await;
     destination.pause(frozen);
     // From here on, the daemon cannot append the records that it fetches.

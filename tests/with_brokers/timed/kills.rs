@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::{look, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, unique};
@@ -34,11 +35,11 @@ async fn flows_again(
     from: i64,
     since: Instant,
 ) -> Duration {
-    poll_until("records flow", async || {
-        let sum = sum_of_ends(destination, topic).await;
-        (sum > from).then_some(()).ok_or_else(|| sum.to_string())
-    })
-    .await;
+    eventually!(
+        "records flow",
+        [sum = sum_of_ends(destination, topic).await],
+        sum > from
+    );
     since.elapsed()
 }
 
@@ -137,8 +138,7 @@ async fn kill_leaders(
         victim.wait_in_sync(topic).await;
     }
     finish(source, destination, topic, load).await;
-    let failed = daemon.log_lines_with(&["partition FAILED"]);
-    assert!(failed.is_empty(), "{failed:#?}");
+    daemon.assert_no_partition_failed();
 }
 
 /// One partition's log end as its leader says; -1 while a partition of the topic has none.
@@ -189,6 +189,5 @@ async fn moved_leaders(
         hold_to(QUICK, &format!("round {round}: all leaders moved"), took);
     }
     finish(source, destination, topic, load).await;
-    let failed = daemon.log_lines_with(&["partition FAILED"]);
-    assert!(failed.is_empty(), "{failed:#?}");
+    daemon.assert_no_partition_failed();
 }

@@ -1,11 +1,11 @@
 //! Copies that are compared with their source while they are mirrored. Must not compare anything
 //! itself but the end.
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::kafka::unique;
 use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_records_with, position};
@@ -73,11 +73,11 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     done(&mut daemon, &recover).await;
     // The status may still show the first failure. A deletion before the second one would count as
     // recovered.
-    poll_until("the second failure", async || {
-        let failures = daemon.log_lines_with(&["partition FAILED"]).len();
-        (failures > 1).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    eventually!(
+        "the second failure",
+        [failures = daemon.log_lines_with(&["partition FAILED"]).len()],
+        failures > 1
+    );
     wait_failed(
         &mut daemon,
         &topic,

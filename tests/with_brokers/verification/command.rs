@@ -14,13 +14,14 @@ use truemirror_kafka::records::read_error::ReadError;
 use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
 use truemirror_kafka::records::tail::tail;
 
+use crate::eventually;
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::producer::{
     CODECS, Producer, ProducerOptions, TestRecord, odd_records, records,
 };
 use crate::support::steps::trim;
-use crate::support::{HANG, checker, poll_until};
+use crate::support::{HANG, checker};
 
 struct Ran {
     code: i32,
@@ -99,14 +100,14 @@ async fn write(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) -> V
 /// Waits until a read_committed consumer is shown everything below `end`.
 async fn wait_for_end(cluster: &KafkaCluster, topic: &str, end: i64) {
     let bootstrap = cluster.bootstrap();
-    poll_until("the end of the transaction", async || {
-        let ends = ends(&bootstrap, topic, "read_committed").await;
-        let found = ends[&0].1;
-        (found == end)
-            .then_some(())
-            .ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "the end of the transaction",
+        [
+            ends = ends(&bootstrap, topic, "read_committed").await,
+            found = ends[&0].1
+        ],
+        found == end
+    );
 }
 
 /// The same at every call: with timestamps, so that both clusters get the same.
@@ -436,14 +437,14 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
     }
     write(source, &topic, &some(1)).await;
     // The last marker follows the answer to the abort.
-    poll_until("all is decided", async || {
-        let stable = ends(&bootstrap, &topic, "read_committed").await[&0].1;
-        let end = ends(&bootstrap, &topic, "read_uncommitted").await[&0].1;
-        (stable == end)
-            .then_some(())
-            .ok_or_else(|| format!("{stable} of {end}"))
-    })
-    .await;
+    eventually!(
+        "all is decided",
+        [
+            stable = ends(&bootstrap, &topic, "read_committed").await[&0].1,
+            end = ends(&bootstrap, &topic, "read_uncommitted").await[&0].1
+        ],
+        stable == end
+    );
 
     let cluster = client(source, Side::Source);
     let id = topic_id(&cluster, &topic).await;

@@ -15,6 +15,7 @@ use truemirror_kafka::cluster::hindrance::Hindrance;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::dial::Secured;
 
+use crate::eventually;
 use crate::support::fake_broker::{FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::{HANG, poll_until};
 
@@ -68,12 +69,11 @@ async fn a_muted_connection_holds_up_no_metadata_and_hides_neither_life_nor_deat
     until_sign_of_life(&contact).await;
 
     is_silent.store(true, Ordering::SeqCst);
-    poll_until("the silence shows", async || {
-        let view = contact.view();
-        let shows = view.since_last_answer > Some(Duration::from_secs(1));
-        shows.then_some(()).ok_or_else(|| format!("{view:?}"))
-    })
-    .await;
+    eventually!(
+        "the silence shows",
+        [view = contact.view()],
+        view.since_last_answer > Some(Duration::from_secs(1))
+    );
 }
 
 #[tokio::test]

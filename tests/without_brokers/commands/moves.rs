@@ -8,6 +8,7 @@ use truemirror_wire::mirror_rpc::DescribedMirrorTopic;
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::operator::{Listeners, Scripted, mirror, partition, run, topic};
+use crate::support::daemon::known;
 
 /// The process at us. `eu` has the facts of that cluster, without its name.
 async fn site(
@@ -105,7 +106,10 @@ async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_t
     ] {
         assert_eq!(outcome.stderr.matches(words).count(), 1, "{outcome:?}");
     }
-    assert!(!outcome.stdout.contains("Start the clients"), "{outcome:?}");
+    assert!(
+        !outcome.stdout.contains(known("Start the clients")),
+        "{outcome:?}"
+    );
 }
 
 #[tokio::test]
@@ -124,7 +128,7 @@ async fn a_repeated_failover_has_something_to_do_until_the_topics_are_writable()
 
         let waiting = run(server, "failover --to us --yes --timeout 3s").await;
         assert_eq!(waiting.code, 1, "{waiting:?}");
-        assert!(!waiting.stdout.contains("is active"), "{waiting:?}");
+        assert!(!waiting.stdout.contains(known("is active")), "{waiting:?}");
 
         let dry_run = run(server, "failover --to us --dry-run").await;
         assert!(dry_run.stdout.contains("makes us active"), "{dry_run:?}");
@@ -151,7 +155,10 @@ async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
         .stderr;
 
     assert!(facts.contains("With --abandon-source, you lose"), "{facts}");
-    assert!(!facts.contains("catches up before the failover"), "{facts}");
+    assert!(
+        !facts.contains(known("catches up before the failover")),
+        "{facts}"
+    );
 }
 
 #[tokio::test]

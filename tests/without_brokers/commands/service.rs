@@ -103,11 +103,7 @@ async fn a_changed_mirror_waits_for_the_file_that_it_names() {
         .wait_logged(&["not reloaded", "password cannot be read"])
         .await;
     assert_eq!(daemon.metric(RELOADED, &[]).await, 0.0);
-    assert!(
-        daemon
-            .log_lines_with(&["configuration reloaded"])
-            .is_empty()
-    );
+    daemon.assert_never_logged("configuration reloaded");
 
     fs::write(password, "secret").unwrap();
     daemon.wait_logged(&["configuration reloaded"]).await;

@@ -3,6 +3,7 @@
 use truemirror_takeover::ALWAYS_PERMITTED;
 
 use super::{cuts, takeover, truncating};
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{
     commit, commit_as, member, offset, set_share_offset, share_group, share_offset, wait_offset,
@@ -10,8 +11,8 @@ use crate::support::groups::{
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::planned;
 use crate::support::pairs::three_sources;
-use crate::support::poll_until;
 use crate::support::producer::{records, timed};
+use crate::support::settings::Settings;
 use crate::support::steps::{arrives, produce, stop_and_time, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,8 +47,9 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
     let consumer = member(old, with_member, &topic, "classic").await;
     commit_as(&consumer, &topic, 150).await;
 
-    let filter = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{topic}-g-.*\"]\n");
-    let text = truncating(source, old, &[&topic]) + &filter;
+    let text = truncating(source, old, &[&topic])
+        .set("mirror.groups.interval", "200ms")
+        .set_list("mirror.groups.include", &[&format!("{topic}-g-.*")]);
     let rows = planned(&text).await;
     let committed = rows.iter().filter(|row| row["action"] == "commit");
     let mut committed: Vec<_> = committed.map(|row| row["name"].as_str().unwrap()).collect();
@@ -68,13 +70,11 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
     ] {
         wait_offset(old, group, &topic, wanted).await;
     }
-    poll_until("the share group is back at the cut", async || {
-        let found = share_offset(old, share, &topic).await?;
-        (found == 100)
-            .then_some(())
-            .ok_or_else(|| found.to_string())
-    })
-    .await;
+    eventually!(
+        "the share group is back at the cut",
+        [found = share_offset(old, share, &topic).await?],
+        found == 100
+    );
     assert_eq!(offset(old, early, &topic, 0).await, Some(70));
 
     // This commit is still to be made when the process dies. The next process does not even copy

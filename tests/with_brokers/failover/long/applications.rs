@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{ClientConfig, Message};
 
-use crate::support::poll_until;
+use crate::eventually;
 
 pub(super) const TOPIC: &str = "orders";
 pub(super) const PARTITIONS: i32 = 3;
@@ -57,17 +57,14 @@ impl Memory {
     /// Waits until every application has handled more records.
     pub(super) async fn progress(&self) {
         let before = self.counts();
-        poll_until("all applications go on", async || {
-            let now = self.counts();
-            let goes_on = before
+        eventually!(
+            "all applications go on",
+            [now = self.counts()],
+            before
                 .iter()
                 .zip(&now)
-                .all(|(before, now)| *now >= before + 200);
-            goes_on
-                .then_some(())
-                .ok_or_else(|| format!("{before:?} {now:?}"))
-        })
-        .await;
+                .all(|(before, now)| *now >= before + 200)
+        );
     }
 }
 

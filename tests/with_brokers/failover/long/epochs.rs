@@ -9,6 +9,7 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::operate::{done, operate};
@@ -182,15 +183,11 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     let proxy = destination.proxy();
     proxy.add(Rule::on(ELECT_LEADERS, Action::Stall).once());
     daemon.start_again();
-    poll_until("the stop is accepted", async || {
-        let output = operate(&mut daemon, &[&stop[..], &["--yes"]].concat()).await;
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or_else(|| format!("{output:?}"))
-    })
-    .await;
+    eventually!(
+        "the stop is accepted",
+        [output = operate(&mut daemon, &[&stop[..], &["--yes"]].concat()).await],
+        output.status.success()
+    );
     // The process dies while the replicas have another order.
     poll_until("the first election is requested", async || {
         (proxy.applied() > 0).then_some(()).ok_or_else(String::new)
@@ -204,16 +201,11 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     daemon
         .wait_logged(&["without raising the leader epochs", "single", "one replica"])
         .await;
-    poll_until(
+    eventually!(
         "the leaders and the replica order are as before",
-        async || {
-            let now = placement(&destination).await;
-            (now == before)
-                .then_some(())
-                .ok_or_else(|| format!("{now:?}, before: {before:?}"))
-        },
-    )
-    .await;
+        [now = placement(&destination).await],
+        now == before
+    );
     let raised = destination.partitions(TOPIC).await.unwrap()[&0].leader_epoch;
     assert!(raised > source_epoch, "{raised}");
 

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Site;
 use super::pair::{Pair, Switch};
+use crate::eventually;
 use crate::security::acls::{self, DENY};
 use crate::support::daemon::{SHORT_SESSION, member};
 use crate::support::groups::{commit, offset};
@@ -132,21 +133,21 @@ async fn kill_source(pair: &mut Pair, switch: Switch, step: Step) {
     }
     if !is_switched {
         assert!(!is_stopped(&mut pair.passive).await);
-        poll_until("a WARN names the remedy for the fence", async || {
-            let is_named = remedies(&mut pair.passive) > before;
-            is_named.then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        eventually!(
+            "a WARN names the remedy for the fence",
+            [is_named = remedies(&mut pair.passive) > before],
+            is_named
+        );
     }
     pair.active.kafka.start_again(1);
     pair.active.kafka.wait_ready().await;
     pair.active.kafka.wait_led(TOPIC, 1).await;
     if !is_switched {
-        poll_until("the fence is lifted", async || {
-            let is_lifted = !is_fenced(&pair.active).await;
-            is_lifted.then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        eventually!(
+            "the fence is lifted",
+            [is_lifted = !is_fenced(&pair.active).await],
+            is_lifted
+        );
         let writer = pair.active.producer().await;
         writer.produce(TOPIC, 0, &records(4, 5)).await;
     }

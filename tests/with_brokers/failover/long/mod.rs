@@ -18,6 +18,7 @@ use rdkafka::ClientConfig;
 use regex::Regex;
 
 use self::applications::{Applications, GROUPS, Memory, PARTITIONS, TOPIC};
+use crate::eventually;
 use crate::failback::rescue::rescue_topics;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
@@ -81,13 +82,14 @@ impl Site {
 
     /// Runs a line until it succeeds and prints these words.
     async fn until(&mut self, line: &str, words: &[&str]) {
-        poll_until(line, async || {
-            let output = self.run(line, &[]).await;
-            let printed = text(&output.stdout) + &text(&output.stderr);
-            let fits = output.status.success() && words.iter().all(|words| printed.contains(words));
-            fits.then_some(()).ok_or(printed)
-        })
-        .await;
+        eventually!(
+            line,
+            [
+                output = self.run(line, &[]).await,
+                printed = text(&output.stdout) + &text(&output.stderr)
+            ],
+            output.status.success() && words.iter().all(|words| printed.contains(words))
+        );
     }
 
     /// True if the forecast says that a stop loses nothing.
@@ -201,14 +203,14 @@ async fn fail_over_as_planned(
 
 async fn wait_for_offsets(from: &Site, to: &Site) {
     for (group, _) in GROUPS {
-        poll_until("the offsets arrive", async || {
-            let wanted = from.offsets(group).await;
-            let found = to.offsets(group).await;
-            (found == wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{group}: {found:?}, not {wanted:?}"))
-        })
-        .await;
+        eventually!(
+            "the offsets arrive",
+            [
+                wanted = from.offsets(group).await,
+                found = to.offsets(group).await
+            ],
+            found == wanted
+        );
     }
 }
 
@@ -368,13 +370,11 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
         }
         (active, passive) = (passive, active);
         assert_nothing_is_skipped(active, &memory).await;
-        poll_until("the topic has the configs of its first owner", async || {
-            let found = active.configs().await;
-            (found == configs)
-                .then_some(())
-                .ok_or_else(|| format!("{found:?}"))
-        })
-        .await;
+        eventually!(
+            "the topic has the configs of its first owner",
+            [found = active.configs().await],
+            found == configs
+        );
         applications = start(active);
         memory.progress().await;
         if !is_planned {
@@ -409,14 +409,14 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
     let aborted = &passive.records("read_uncommitted").await - &committed;
     assert_eq!(&aborted - &before_way_back, BTreeSet::new());
     let kept: BTreeSet<usize> = active.log(TOPIC).await.into_values().collect();
-    poll_until("the groups have read every record", async || {
-        let read = memory.read.lock().unwrap();
-        let unread = GROUPS.map(|(group, _)| kept.difference(&read[group]).count());
-        (unread == [0, 0])
-            .then_some(())
-            .ok_or_else(|| format!("{unread:?}"))
-    })
-    .await;
+    eventually!(
+        "the groups have read every record",
+        [
+            read = memory.read.lock().unwrap(),
+            unread = GROUPS.map(|(group, _)| kept.difference(&read[group]).count())
+        ],
+        unread == [0, 0]
+    );
     consumers.end().await;
     wait_for_offsets(active, passive).await;
     let rescued = &active.rescued().await | &passive.rescued().await;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::applications::{Applications, GROUPS, Memory, PARTITIONS, TOPIC, key};
 use super::pair::{Pair, java_login};
 use super::{Log, Site, three_brokers};
+use crate::eventually;
 use crate::security::connections::{password, tls};
 use crate::support::checker::{CheckOptions, assert_equal, read_all};
 use crate::support::ends::wait_for_same_end;
@@ -202,20 +203,19 @@ async fn finish(pair: &mut Pair, work: &mut Work, round: usize) {
     let [producers, consumers] = work.start(active, round).await;
     producers.end().await;
     let records = active.log(TOPIC).await.len();
-    poll_until("every record is read and counted", async || {
-        let counts = read_all(&active.kafka.direct_bootstrap(), COUNTS, "read_committed").await;
-        let read = work.memory.read.lock().unwrap();
-        let found = [
-            counts.len(),
-            read[GROUPS[0].0].len(),
-            read[GROUPS[1].0].len(),
-        ];
-        let is_done = found.iter().all(|found| *found >= records);
-        is_done
-            .then_some(())
-            .ok_or_else(|| format!("{found:?} of {records}"))
-    })
-    .await;
+    eventually!(
+        "every record is read and counted",
+        [
+            counts = read_all(&active.kafka.direct_bootstrap(), COUNTS, "read_committed").await,
+            read = work.memory.read.lock().unwrap(),
+            found = [
+                counts.len(),
+                read[GROUPS[0].0].len(),
+                read[GROUPS[1].0].len(),
+            ]
+        ],
+        found.iter().all(|found| *found >= records)
+    );
     consumers.end().await;
     assert_eq!(work.streams.close().await, [""; 0]);
     work.note_written(active, &starts).await;

@@ -2,6 +2,7 @@
 //! from it.
 
 use super::*;
+use crate::eventually;
 use crate::support::producer::{Producer, ProducerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,13 +60,11 @@ async fn markers_and_aborted_records_stay_holes() {
             producer.abort().await;
         }
     }
-    poll_until("the last marker", async || {
-        let stable = ends(&source.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-        (stable == 24)
-            .then_some(())
-            .ok_or_else(|| stable.to_string())
-    })
-    .await;
+    eventually!(
+        "the last marker",
+        [stable = ends(&source.direct_bootstrap(), &topic, "read_committed").await[&0].1],
+        stable == 24
+    );
 
     let mut daemon = start(source, destination, &[&topic], "takeover");
     arrives(source, destination, &[&topic]).await;

@@ -10,6 +10,7 @@ use rdkafka::consumer::Consumer;
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::eventually;
 use crate::support::HANG;
 use crate::support::checker::read_all;
 use crate::support::ends::look;
@@ -210,15 +211,11 @@ async fn lose_a_broker_in_a_turn(lent: &LentPair, topic: &str, brokers: &[i32]) 
     let limit = "max_bytes_per_second = \"4KiB\"\npartition_max_bytes = \"4KiB\"\n";
     let slow = format!("[mirror.fetch]\n{limit}");
     let mut daemon = start_with(source, destination, &[topic], "takeover", &slow);
-    poll_until("truemirror is in sync", async || {
-        let shown = destination.partitions(topic).await?;
-        shown[&0]
-            .isr
-            .contains(&US)
-            .then_some(())
-            .ok_or_else(|| format!("{shown:?}"))
-    })
-    .await;
+    eventually!(
+        "truemirror is in sync",
+        [shown = destination.partitions(topic).await?],
+        shown[&0].isr.contains(&US)
+    );
     daemon.kill();
     // This broker leaves the ISR at once, and truemirror at the end of its session.
     destination.stop(3).await;
@@ -252,7 +249,7 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
     destination.start_again(2);
     wait_given_back(destination, &topic).await;
     assert_eq!(end_of(destination, &topic).await, acknowledged);
-    assert_eq!(daemon.log_lines_with(&["unclean"]), [""; 0]);
+    daemon.assert_never_logged("unclean");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,7 @@ mod led;
 mod long;
 mod times;
 
+use crate::eventually;
 use crate::failback::takeover::{US, table};
 use crate::support::aged::{OldLog, age, time_of};
 use crate::support::daemon::{Daemon, config};
@@ -102,12 +103,11 @@ fn assert_holes_cost_nothing(lent: &LentPair, topic: &str, partitions: i32) {
 
 /// Waits until the real brokers have all partitions of the topic, and all are in sync.
 async fn wait_given_back(destination: &KafkaCluster, topic: &str) {
-    poll_until("no replica is on truemirror's broker id", async || {
-        let shown = destination.partitions(topic).await?;
-        let is_back = shown.values().all(|view| !view.replicas.contains(&US));
-        is_back.then_some(()).ok_or_else(|| format!("{shown:?}"))
-    })
-    .await;
+    eventually!(
+        "no replica is on truemirror's broker id",
+        [shown = destination.partitions(topic).await?],
+        shown.values().all(|view| !view.replicas.contains(&US))
+    );
     destination.wait_in_sync(topic).await;
 }
 
@@ -160,7 +160,7 @@ async fn offset_at(cluster: &KafkaCluster, topic: &str, index: i32, timestamp: i
 async fn assert_verified(daemon: &Daemon) {
     let (code, printed) = offline("verify", &daemon.config_file(), &[]).await;
     assert_eq!(code, Some(0), "{printed}");
-    assert_eq!(daemon.log_lines_with(&["partition FAILED"]), [""; 0]);
+    daemon.assert_no_partition_failed();
 }
 
 /// The same process appends a new record to partition 0 of each topic, and so does the next

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::*;
+use crate::eventually;
 use crate::support::kafka::{ConfigOf, shared_pair};
 use crate::support::steps::{self, trim};
 
@@ -77,11 +78,11 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
         produce(cluster, &store, 0, &versions).await;
         produce(cluster, &store, 0, &last).await;
     }
-    poll_until("the cleaner has passed", async || {
-        let first = offset_at(destination, &store, 0, 1).await;
-        (first == 2).then_some(()).ok_or_else(|| first.to_string())
-    })
-    .await;
+    eventually!(
+        "the cleaner has passed",
+        [first = offset_at(destination, &store, 0, 1).await],
+        first == 2
+    );
     destination
         .alter_config(
             &ConfigOf::Topic(store.clone()),

@@ -3,6 +3,7 @@
 
 use truemirror_domain::state_topic::state::PartitionState;
 
+use crate::eventually;
 use crate::states::recovery::read_state;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
@@ -72,12 +73,11 @@ impl Case {
         // The owner shows a failure a moment before the state topic has it. No operator is as fast
         // as this test.
         if self.shown.contains("NonRetryable") {
-            poll_until("the failure is written down", async || {
-                let found = read_state(&mut self.daemon, &self.topic).await;
-                let is_written = found.state == PartitionState::Failed.number();
-                is_written.then_some(()).ok_or_else(|| format!("{found:?}"))
-            })
-            .await;
+            eventually!(
+                "the failure is written down",
+                [found = read_state(&mut self.daemon, &self.topic).await],
+                found.state == PartitionState::Failed.number()
+            );
         }
     }
 

@@ -5,6 +5,7 @@ use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::case::{Case, filled};
+use crate::eventually;
 use crate::security::acls::{
     self, ALL, ALLOW, ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE_CONFIGS,
     GROUP, LITERAL, PREFIXED, READ, TOPIC, guarded_pair, rule,
@@ -14,7 +15,6 @@ use crate::support::ends::ends;
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::done;
 use crate::support::pairs::{LentPair, proxied_pair};
-use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
@@ -111,11 +111,11 @@ async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
     case.fails("holds an open transaction").await;
     producer.abort().await;
     // The broker writes the marker after its answer.
-    poll_until("the transaction has ended", async || {
-        let found = ends(&destination.bootstrap(), &topic, "read_committed").await;
-        (found[&0].1 == 4).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    eventually!(
+        "the transaction has ended",
+        [found = ends(&destination.bootstrap(), &topic, "read_committed").await],
+        found[&0].1 == 4
+    );
     case.paste("recover").await;
     case.fails("source and destination differ at offset").await;
     case.mirrors_again().await;

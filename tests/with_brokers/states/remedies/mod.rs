@@ -9,12 +9,12 @@ use std::path::Path;
 use kafka_protocol::messages::ApiVersionsResponse;
 
 use self::case::Case;
+use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, done};
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::{API_VERSIONS, on_answer};
@@ -124,11 +124,11 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     let mut until = async |words: &str| {
-        poll_until(words, async || {
-            let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
-            shown.contains(words).then_some(()).ok_or(shown)
-        })
-        .await;
+        eventually!(
+            words,
+            [shown = done(&mut daemon, &["describe", "--mirror", "test"]).await],
+            shown.contains(words)
+        );
     };
     until("1 MIRRORING; lag 0 records").await;
     source.proxy().set_mode_of_all(Mode::Mute);

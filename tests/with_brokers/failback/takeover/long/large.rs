@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
+use crate::eventually;
 use crate::support::HANG;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
@@ -55,12 +56,11 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
         &writer,
     );
     let wait_beyond = async |cluster: &KafkaCluster, ends: &BTreeMap<i32, i64>| {
-        poll_until("all partitions grow", async || {
-            let now = all_ends(cluster, &topic).await;
-            let all = ends.iter().all(|(partition, end)| now[partition] > *end);
-            all.then_some(()).ok_or_else(|| format!("{now:?}"))
-        })
-        .await;
+        eventually!(
+            "all partitions grow",
+            [now = all_ends(cluster, &topic).await],
+            ends.iter().all(|(partition, end)| now[partition] > *end)
+        );
     };
     wait_beyond(new, &filled).await;
     forth.kill();

@@ -6,6 +6,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::*;
+use crate::eventually;
 
 /// The replicas of each partition.
 async fn replicas(brokers: &KafkaCluster, topic: &str) -> Vec<Vec<i32>> {
@@ -99,12 +100,11 @@ async fn a_fenced_broker_gets_replicas_too() {
     drop(hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, dying).await);
     let (wide, is_on_us) = place(brokers, 1, 4).await;
     assert!(is_on_us);
-    poll_until("the held request has its effect", async || {
-        let shown = brokers.partitions(&topic).await?;
-        let is_on_us = shown[&0].replicas.contains(&US);
-        is_on_us.then_some(()).ok_or_else(|| format!("{shown:?}"))
-    })
-    .await;
+    eventually!(
+        "the held request has its effect",
+        [shown = brokers.partitions(&topic).await?],
+        shown[&0].replicas.contains(&US)
+    );
     brokers.wait_unfenced().await;
     takeover.heal(&[topic.as_str().into()]).await.unwrap();
     takeover.cut(&cuts, ALWAYS_PERMITTED).await.unwrap();

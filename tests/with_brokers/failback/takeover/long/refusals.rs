@@ -1,6 +1,7 @@
 //! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
 
 use super::*;
+use crate::eventually;
 use crate::security::acls::{
     self, ALL, ALLOW, CLUSTER, CLUSTER_ACTION, DESCRIBE, LITERAL, PREFIXED, TOPIC, rule,
 };
@@ -118,13 +119,11 @@ async fn an_offline_replica_and_a_reassignment() {
     let (cluster, takeover) = takeover(brokers);
     let refused = async {
         for (topic, words) in [(&offline, "in sync"), (&moving, "being reassigned")] {
-            poll_until("a replica is behind", async || {
-                let view = &brokers.partitions(topic).await?[&0];
-                (view.isr.len() < view.replicas.len())
-                    .then_some(())
-                    .ok_or_else(String::new)
-            })
-            .await;
+            eventually!(
+                "a replica is behind",
+                [view = &brokers.partitions(topic).await?[&0]],
+                view.isr.len() < view.replicas.len()
+            );
             let cuts = cuts(&cluster, topic, &[(0, 5)]).await;
             let reason = takeover
                 .cut(&cuts, ALWAYS_PERMITTED)

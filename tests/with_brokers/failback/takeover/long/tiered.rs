@@ -1,6 +1,7 @@
 //! Topics with tiered storage: truemirror cuts a log only behind its last uploaded offset.
 
 use super::*;
+use crate::eventually;
 use crate::support::ends::ends;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::tiered::tiered_broker;
@@ -37,13 +38,11 @@ async fn only_records_behind_the_last_upload_are_removed() {
     let segment = brokers
         .broker_log_dir(1)
         .join(format!("{uploaded}-0/{:020}.log", 0));
-    poll_until("the whole log is uploaded", async || {
-        let rolled = segment.with_file_name(format!("{:020}.log", 15)).exists();
-        (rolled && !segment.exists())
-            .then_some(())
-            .ok_or_else(String::new)
-    })
-    .await;
+    eventually!(
+        "the whole log is uploaded",
+        [rolled = segment.with_file_name(format!("{:020}.log", 15)).exists()],
+        rolled && !segment.exists()
+    );
 
     let text = truncating(source, brokers, &[&uploaded, &local]);
     let plan = planned(&text).await;
