@@ -1,12 +1,13 @@
 //! Each config that deletes, rejects or changes records keeps its effective value when its topic
 //! moves, however the operators have set it.
 
+use crate::eventually;
 use crate::failback::pairs::{RECREATE, start_pair, wait_standing_by};
 use crate::support::daemon::Daemon;
 use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, unique};
 use crate::support::operate::done;
 use crate::support::producer::TestRecord;
-use crate::support::steps::{arrives, end, produce};
+use crate::support::steps::{end, end_of, produce, wait_in};
 
 /// The topic config, its broker config, and two values that are not Kafka's default.
 const CONFIGS: [(&str, &str, [&str; 2]); 11] = [
@@ -98,7 +99,13 @@ impl Way<'_> {
             &[TestRecord::new(&unique("key"), "value")],
         )
         .await;
-        arrives(self.from, self.to, &[topic]).await;
+        wait_in(&mut self.daemon, topic, 0, "MIRRORING").await;
+        let written = end_of(self.from, topic).await;
+        eventually!(
+            "the record arrives",
+            [copied = end_of(self.to, topic).await],
+            copied == written
+        );
 
         done(
             &mut self.daemon,

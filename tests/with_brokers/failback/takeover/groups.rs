@@ -89,7 +89,7 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
     daemon.kill();
     assert_eq!(offset(old, with_member, &topic, 0).await, Some(150));
     drop(consumer);
-    std::fs::write(daemon.config_file(), text + "sync = false\n").unwrap();
+    std::fs::write(daemon.config_file(), text.set("mirror.groups.sync", false)).unwrap();
     daemon.start_again();
     wait_offset(old, with_member, &topic, 100).await;
     assert_eq!(offset(old, moved, &topic, 0).await, Some(110));
