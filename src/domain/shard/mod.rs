@@ -4,10 +4,12 @@
 
 mod acknowledgements;
 mod acls;
+mod activation;
 mod commands;
 mod configs;
 mod draft;
 mod early_rescues;
+mod endings;
 mod epochs;
 mod fill_configs;
 mod finishes;

@@ -101,23 +101,6 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the log starts of a stopped topic, once for each stop.
-    #[doc(hidden)]
-    pub fn note_active_from(
-        &mut self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        log_starts: LogOffsets,
-    ) {
-        let is_stopped = self
-            .topic(mirror, topic)
-            .is_some_and(|record| record.desired == DesiredState::Stopped);
-        if is_stopped && self.note(&NoteKind::ActiveFrom.of(mirror, topic)).is_none() {
-            self.end_early_rescues(mirror, topic, Some(&log_starts));
-            self.set_note(mirror, topic, Note::ActiveFrom(log_starts));
-        }
-    }
-
     /// Adds lost offsets to those that no operator has acknowledged yet. The losses of one
     /// partition become one range.
     #[doc(hidden)]

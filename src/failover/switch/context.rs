@@ -1,5 +1,5 @@
-//! The parts of a mirror that a switch needs, and its requests about rights, transactions and
-//! commits. Must not decide the next step.
+//! The parts of a mirror that a switch needs, and its requests about transactions and commits.
+//! Must not decide the next step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::{NameFilter, NamePatterns};
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
@@ -16,7 +15,6 @@ use truemirror_sync::groups::{SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
 use truemirror_sync::jobs::context::MirrorContext;
 
-use crate::epochs::missing_right;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
 
@@ -45,36 +43,6 @@ impl Switcher {
 
     pub(super) fn destination_name(&self) -> &str {
         self.context().destination.name()
-    }
-
-    /// Checks the rights for the write fence, the elections, the final configs and the commits. For
-    /// the commits it runs an ordinary round of the group sync.
-    pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
-        if let Some(obstacle) = self.context().states.late_appender() {
-            return Event::Obstacle(obstacle);
-        }
-
-        if options.fence
-            && let Err(error) = self.fence.check(topics).await
-        {
-            return Event::Obstacle(chain(&error).to_string());
-        }
-
-        if options.raise_epochs
-            && let Some(missing) = Box::pin(missing_right(self.context())).await
-        {
-            return Event::Obstacle(format!("--raise-epochs: {missing}"));
-        }
-
-        if let Err(obstacle) = self.validate_final_configs(topics, options).await {
-            return obstacle;
-        }
-
-        // A retriable error is no missing right. The copy of the last commits waits for it.
-        match self.copy_commits(topics).await {
-            Err(obstacle @ Event::Obstacle(_)) => obstacle,
-            Ok(()) | Err(_) => Event::Allowed,
-        }
     }
 
     /// Waits for the transactions that have added a partition of these sorted topics.

@@ -10,6 +10,7 @@ mod last_rounds;
 mod late_records;
 mod losses;
 mod partitions;
+mod prerequisites;
 mod run;
 mod share_groups;
 mod states;

@@ -255,8 +255,8 @@ impl LogAppender {
     /// Reads the clock of the leader. Kafka has no request for that, but a broker gives each control
     /// record its own time, and reports it as the last timestamp of that producer. Call it only right
     /// after a successful append.
-    #[doc(hidden)]
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn read_broker_clock(&mut self, clock_producer: ProducerId) -> BrokerTime {
         let Some((_, connection)) = self.connect_to_leader().await else {
             return BrokerTime::Unknown;

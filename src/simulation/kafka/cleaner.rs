@@ -3,7 +3,7 @@
 use truemirror_domain::types::TopicPartition;
 
 use super::State;
-use super::topics::{Configs, configs};
+use super::defaults::{Configs, configs};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cleaner {

@@ -1,11 +1,14 @@
 //! The broker defaults of topic configs, and what DescribeConfigs reveals about them.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsSynonym;
 use truemirror_wire::api::admin::text;
 
 use super::State;
-use super::topics::{Configs, configs};
 use crate::chance::one_of;
+
+pub(crate) type Configs = BTreeMap<String, String>;
 
 /// `ConfigSource`.
 pub(super) const OWN: i8 = 1;
@@ -17,6 +20,10 @@ pub(crate) enum LogRetention {
     Hours(i64),
     Minutes(i64),
     Ms(i64),
+}
+
+pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
+    pairs.map(|(key, value)| (key.into(), value.into())).into()
 }
 
 pub(super) fn of_kafka() -> Configs {

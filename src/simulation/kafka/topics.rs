@@ -1,6 +1,5 @@
 //! The topics of the cluster with their configs, and the requests that show and change them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -28,11 +27,10 @@ use truemirror_wire::api::log_dirs::{
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
-use super::defaults::{DEFAULT, OWN};
+pub(crate) use super::defaults::Configs;
+use super::defaults::{DEFAULT, OWN, configs};
 use super::partition::{NO_LEADER, Partition};
 use super::{Destruction, State, TRUEMIRROR};
-
-pub(crate) type Configs = BTreeMap<String, String>;
 
 /// `ConfigResource.Type`.
 const TOPIC: i8 = 2;
@@ -52,10 +50,6 @@ pub(crate) struct Topic {
     /// The values that are set for the topic itself.
     pub(crate) configs: Configs,
     pub(crate) partitions: Vec<Partition>,
-}
-
-pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
-    pairs.map(|(key, value)| (key.into(), value.into())).into()
 }
 
 fn broker_configs() -> Configs {

@@ -1,0 +1,27 @@
+//! Records that a cluster has become the active cluster of a topic. Must not read a log.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::state_topic::log_offsets::LogOffsets;
+use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::state::DesiredState;
+
+impl Draft<'_> {
+    /// Records the log starts of a stopped topic, once for each stop.
+    #[doc(hidden)]
+    pub fn note_active_from(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        log_starts: LogOffsets,
+    ) {
+        let is_stopped = self
+            .topic(mirror, topic)
+            .is_some_and(|record| record.desired == DesiredState::Stopped);
+        if is_stopped && self.note(&NoteKind::ActiveFrom.of(mirror, topic)).is_none() {
+            self.end_early_rescues(mirror, topic, Some(&log_starts));
+            self.set_note(mirror, topic, Note::ActiveFrom(log_starts));
+        }
+    }
+}
