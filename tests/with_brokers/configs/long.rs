@@ -107,11 +107,11 @@ impl Way<'_> {
             copied == written
         );
 
-        done(
-            &mut self.daemon,
-            &[command, "--mirror", self.mirror, "--all", "--yes"],
-        )
-        .await;
+        let mut arguments = vec![command, "--mirror", self.mirror, "--all", "--yes"];
+        if command == "failover" {
+            arguments.push("--wait");
+        }
+        done(&mut self.daemon, &arguments).await;
         wait_standing_by(&mut self.daemon).await;
         effective(self.to, topic).await
     }
