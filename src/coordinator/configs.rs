@@ -40,7 +40,8 @@ impl ReadModel {
     }
 
     /// True if a move has left this topic with a shorter retention than its source had, and no
-    /// operator has accepted that. Its log start offset then says nothing about which records may go.
+    /// operator has accepted that. Its log start offset then says nothing about which records may
+    /// go.
     #[doc(hidden)]
     pub fn has_unintended_retention(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.mirrors().keys().any(|mirror| {

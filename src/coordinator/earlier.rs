@@ -65,8 +65,8 @@ impl Earlier<'_> {
     }
 
     /// By partition: the offset below which the source never had records while it was active,
-    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` if that is unknown, or if
-    /// the source's retention is shorter than intended.
+    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` if that is unknown,
+    /// or if the source's retention is shorter than intended.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,

@@ -657,8 +657,8 @@ impl<'m> SiteRecords<'m> {
     }
 
     fn was_switched(&self, name: &Arc<str>) -> bool {
-        // Versions up to 0.4.0 record only their last switch. That record stays through later turns,
-        // so it explains only the first stop, and only if no failover has left a note.
+        // Versions up to 0.4.0 record only their last switch. That record stays through later
+        // turns, so it explains only the first stop, and only if no failover has left a note.
         let is_in_last_switch = || {
             self.switch.as_ref().is_some_and(|switch| switch.has(name))
                 && self.topics.get(name).is_none_or(|record| record.turn <= 1)

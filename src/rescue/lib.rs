@@ -258,8 +258,8 @@ impl Rescue {
         self.save(&partition, &bounds, from, pick).await
     }
 
-    /// Saves the records at these `offsets` while they fit into `room`, and takes their bytes off it.
-    /// Returns the offset up to which the partition is saved.
+    /// Saves the records at these `offsets` while they fit into `room`, and takes their bytes off
+    /// it. Returns the offset up to which the partition is saved.
     #[doc(hidden)]
     pub async fn save_within(
         &self,

@@ -42,7 +42,8 @@ impl RescueParts {
         let kinds = [LogStart, LastStable, HighWatermark];
         let destination = LogEnds::new(&self.destination, Lane::Compare, timeout, kinds);
 
-        // In this order, a record that is mirrored meanwhile cannot seem to be missing on the source.
+        // In this order, a record that is mirrored meanwhile cannot seem to be missing on the
+        // source.
         let at_destination = destination.of(partition).await;
         let at_source = source.of(partition).await;
         let (Ok(at_source), Ok(at_destination)) = (at_source, at_destination) else {

@@ -1,4 +1,5 @@
-//! Handles the call with which a command approves repairs. Must not decide whether a repair may run.
+//! Handles the call with which a command approves repairs. Must not decide whether a repair may
+//! run.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ impl MirrorService {
         let needs_permits = self.states.pairing(mirror).is_some() || model.has_moved_topics(mirror);
         let mut topics = request.described_topics.clone();
         if !needs_permits {
-            // A single topic can need approval too, for example after a switch in the other direction.
+            // A single topic can need approval too, for example after a switch in the other
+            // direction.
             let waiting = model.waiting_repairs(mirror);
             topics.retain(|topic| waiting.contains_key(topic));
         }

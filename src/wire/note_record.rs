@@ -1,8 +1,8 @@
 //! A note as bytes and back. Must not interpret a note.
 //!
-//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. The notes in
-//! this table also have the value of type 10, a number for each of some partitions. The others have
-//! values of their own, such as that in `stop_record`.
+//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. The
+//! notes in this table also have the value of type 10, a number for each of some partitions. The
+//! others have values of their own, such as that in `stop_record`.
 //!
 //! | note | numbers |
 //! |---|---|

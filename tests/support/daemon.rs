@@ -500,8 +500,8 @@ const START_MARK: &str = "---- start";
 /// the counting of bursts.
 pub const ALL_LINES: &[(&str, &str)] = &[("RUST_LOG", "info,tests=debug")];
 
-/// For a check that the program has not printed a code, a log field or a phrase. Fails if the program
-/// does not contain these words at all, because the check would then always pass.
+/// For a check that the program has not printed a code, a log field or a phrase. Fails if the
+/// program does not contain these words at all, because the check would then always pass.
 #[track_caller]
 pub fn known(words: &str) -> &str {
     let search = Command::new("grep")

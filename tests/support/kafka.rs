@@ -135,16 +135,16 @@ impl ClusterOptions {
         self
     }
 
-    /// The broker defaults of the usual source. Its retention is so long because the test records with
-    /// fixed timestamps are old.
+    /// The broker defaults of the usual source. Its retention is so long because the test records
+    /// with fixed timestamps are old.
     pub fn with_source_defaults(self) -> Self {
         self.with("log.retention.hours", "876000")
     }
 
     /// The broker defaults of the usual destination. Each of them differs from that of the source.
     pub fn with_destination_defaults(mut self) -> Self {
-        // A test that builds a log here by hand needs its batches as it has produced them. The topics
-        // that truemirror creates get the defaults.
+        // A test that builds a log here by hand needs its batches as it has produced them. The
+        // topics that truemirror creates get the defaults.
         self.topic_overrides = &[
             ("compression.type", "producer"),
             ("max.message.bytes", "1048588"),

@@ -88,8 +88,9 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Moves the cursor past a control record that the caller has written under another producer id,
-    /// while no batch was in flight. If the log ends elsewhere, the response to the next batch shows it.
+    /// Moves the cursor past a control record that the caller has written under another producer
+    /// id, while no batch was in flight. If the log ends elsewhere, the response to the next batch
+    /// shows it.
     #[doc(hidden)]
     pub fn skip_control_record(&mut self) -> Effect {
         let end_offset = self.cursor.saturating_add(1);

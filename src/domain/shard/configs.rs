@@ -22,7 +22,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends each mismatch whose config has another `effective` value now: an operator has chosen it.
+    /// Ends each mismatch whose config has another `effective` value now: an operator has chosen
+    /// it.
     #[doc(hidden)]
     pub fn end_changed_mismatches(
         &mut self,

@@ -73,9 +73,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends the early rescues of a topic that has become active with these log start offsets, or that
-    /// is gone. Only the notes about records that have stayed are still needed: a rescue topic without
-    /// a note is replayed as a whole.
+    /// Ends the early rescues of a topic that has become active with these log start offsets, or
+    /// that is gone. Only the notes about records that have stayed are still needed: a rescue topic
+    /// without a note is replayed as a whole.
     pub(super) fn end_early_rescues(
         &mut self,
         mirror: &Arc<str>,

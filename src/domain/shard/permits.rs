@@ -52,8 +52,8 @@ impl Draft<'_> {
         self.set_note(mirror, topic, Note::Returned);
     }
 
-    /// Lifts the [restraints](crate::failback::restraint) of a repair. A permit that the same command
-    /// has given keeps its log ends.
+    /// Lifts the [restraints](crate::failback::restraint) of a repair. A permit that the same
+    /// command has given keeps its log ends.
     #[doc(hidden)]
     pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self

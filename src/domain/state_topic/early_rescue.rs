@@ -12,7 +12,8 @@ use crate::types::TopicId;
 
 const GIB: u64 = 1 << 30;
 
-/// If the direction is wrong, the rescue copies live traffic. These limits protect the brokers' disks.
+/// If the direction is wrong, the rescue copies live traffic. These limits protect the brokers'
+/// disks.
 pub const TOPIC_LIMIT_GIB: u64 = 1;
 pub const MIRROR_LIMIT_GIB: u64 = 10;
 
@@ -89,8 +90,8 @@ impl EarlyRescue {
         })
     }
 
-    /// The part of the `expired` offsets of a partition that this rescue does not have. If that part
-    /// has two pieces, the range includes both.
+    /// The part of the `expired` offsets of a partition that this rescue does not have. If that
+    /// part has two pieces, the range includes both.
     pub fn unsaved(&self, partition: i32, expired: Range<i64>) -> Range<i64> {
         match self.saved.get(&partition) {
             Some(saved) if saved.start <= expired.start => {

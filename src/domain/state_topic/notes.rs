@@ -92,12 +92,13 @@ pub enum Note {
     FailoverOffsets(OffsetsByPartition),
     /// The retention of the source topic. A failover needs it when the source is gone.
     SourceRetention(Retention),
-    /// The configs that the last stop could not give the source's values. Each stays until an operator
-    /// changes or acknowledges it.
+    /// The configs that the last stop could not give the source's values. Each stays until an
+    /// operator changes or acknowledges it.
     ConfigMismatches(Vec<ConfigMismatch>),
     /// When the last failover ended, by a broker's clock, in milliseconds since 1970.
     FailoverTime(i64),
-    /// A rescue that began before its repair was approved. The key has the name of the rescue topic.
+    /// A rescue that began before its repair was approved. The key has the name of the rescue
+    /// topic.
     EarlyRescue(EarlyRescue),
 }
 

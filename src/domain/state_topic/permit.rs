@@ -15,7 +15,8 @@ const CLOCK_TOLERANCE_MS: i64 = 15_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permit {
     pub grantor: Grantor,
-    /// Empty if the repair needs no approval, and if version 0.4.0 or earlier has written the permit.
+    /// Empty if the repair needs no approval, and if version 0.4.0 or earlier has written the
+    /// permit.
     pub log_ends: LogOffsets,
 }
 

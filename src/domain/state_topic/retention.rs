@@ -1,4 +1,5 @@
-//! The configs by which brokers delete the records of a topic, and which of two topics deletes more.
+//! The configs by which brokers delete the records of a topic, and which of two topics deletes
+//! more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -78,8 +78,8 @@ impl Restoration {
         plan
     }
 
-    /// Up to 0.5.0, a `retention.ms` without a value meant that the source's was equal either to the
-    /// destination's default or to the assumed one. The longer of the two loses no record.
+    /// Up to 0.5.0, a `retention.ms` without a value meant that the source's was equal either to
+    /// the destination's default or to the assumed one. The longer of the two loses no record.
     fn retention_by_older_record(&self) -> Retention {
         let mut values = self.outcome(&Rejections::new());
 
@@ -104,8 +104,8 @@ impl Restoration {
         &self.destination.effective
     }
 
-    /// The effective value of a config after its change; `None` without a change, or if that value is
-    /// an unknown default.
+    /// The effective value of a config after its change; `None` without a change, or if that value
+    /// is an unknown default.
     pub fn intended(&self, key: &str) -> Option<Arc<str>> {
         let value = self.changes.get(key)?.as_ref();
         value
@@ -134,8 +134,8 @@ impl Restoration {
         values
     }
 
-    /// The limits that must stay unlimited after these rejections. A compacted topic is mirrored with
-    /// `compact,delete`, and under that policy they would delete its oldest keys.
+    /// The limits that must stay unlimited after these rejections. A compacted topic is mirrored
+    /// with `compact,delete`, and under that policy they would delete its oldest keys.
     pub fn withheld_limits(&self, rejections: &Rejections) -> Rejections {
         let policies = self.intended(POLICY).zip(self.current().get(POLICY));
         let has_policy = policies.is_some_and(|(intended, current)| is_same(&intended, current));
@@ -169,7 +169,8 @@ impl Restoration {
         })
     }
 
-    /// The `effective` values that are not the intended ones, or that delete more than the source's.
+    /// The `effective` values that are not the intended ones, or that delete more than the
+    /// source's.
     pub fn mismatches(&self, effective: &Values, rejections: &Rejections) -> Vec<ConfigMismatch> {
         let shorter = Retention::of(effective).shorter_than(&self.source);
 

@@ -23,8 +23,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Switcher {
-    /// Aborts the switch if the destination does not respond, or if it would delete records that the
-    /// source keeps.
+    /// Aborts the switch if the destination does not respond, or if it would delete records that
+    /// the source keeps.
     pub(super) async fn validate_final_configs(
         &self,
         topics: &[Arc<str>],

@@ -98,8 +98,8 @@ pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     }
 }
 
-/// Adds the broker defaults that `other_topic` of the same cluster reveals. For a config that a topic
-/// overrides, Kafka does not report a default that is set in hours or minutes.
+/// Adds the broker defaults that `other_topic` of the same cluster reveals. For a config that a
+/// topic overrides, Kafka does not report a default that is set in hours or minutes.
 pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs {
     for (key, entry) in &mut configs {
         if entry.default.is_none() {
@@ -109,9 +109,9 @@ pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs 
     configs
 }
 
-/// The configs that a destination topic needs, made from those of the source topic. A broker default
-/// of the source that deletes, rejects or changes records counts as set for the topic, unless the
-/// `destination` is known to have the same default.
+/// The configs that a destination topic needs, made from those of the source topic. A broker
+/// default of the source that deletes, rejects or changes records counts as set for the topic,
+/// unless the `destination` is known to have the same default.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut configs = source.clone();
     for (key, limit) in timestamp_limits(&effective(source)) {

@@ -252,9 +252,9 @@ impl LogAppender {
         self.send(records, Timestamps::OfHost).await
     }
 
-    /// Reads the clock of the leader. Kafka has no request for that, but a broker gives each control
-    /// record its own time, and reports it as the last timestamp of that producer. Call it only right
-    /// after a successful append.
+    /// Reads the clock of the leader. Kafka has no request for that, but a broker gives each
+    /// control record its own time, and reports it as the last timestamp of that producer. Call it
+    /// only right after a successful append.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn read_broker_clock(&mut self, clock_producer: ProducerId) -> BrokerTime {

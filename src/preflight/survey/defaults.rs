@@ -7,8 +7,8 @@ use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, d
 
 use super::MirrorClusters;
 
-/// The configs from which `run` takes the defaults: those of the state topic. Before the first start,
-/// a validation of its creation reveals them.
+/// The configs from which `run` takes the defaults: those of the state topic. Before the first
+/// start, a validation of its creation reveals them.
 pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
     let destination = clusters.destination;
     let name: Arc<str> = clusters.config.state.topic.as_str().into();

@@ -68,8 +68,8 @@ pub struct Replay {
     pub rescue: Place,
     pub route: Route,
     pub siblings: Vec<Sibling>,
-    /// By partition: the old offset from which the rescued records have stayed in their topic. They are
-    /// never sent, even if retention has removed them since.
+    /// By partition: the old offset from which the rescued records have stayed in their topic. They
+    /// are never sent, even if retention has removed them since.
     pub kept_from: BTreeMap<i32, i64>,
     /// By partition, where the state topics have one.
     pub stops: BTreeMap<i32, RecordedStop>,

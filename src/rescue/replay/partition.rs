@@ -117,7 +117,8 @@ impl PartitionReplay<'_, '_> {
             self.progress.count_handled();
 
             // The watch must also learn of the records that an earlier call has found in the log.
-            // A kept record is newer than all records to send, so the watch counts it as a client's.
+            // A kept record is newer than all records to send, so the watch counts it as a
+            // client's.
             let is_kept = original.offset >= self.kept_from;
             let is_there = !is_kept && twins.active.has(&original).await?;
             if is_there && let (Some(watch), Some(key)) = (&mut self.watch, &original.key) {

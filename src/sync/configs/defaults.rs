@@ -6,8 +6,8 @@ use truemirror_coordinator::Handle;
 use truemirror_kafka::admin::{Configs, describe_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
-/// The configs of the state topic, which overrides no retention limit. Empty if they are denied: the
-/// source's values are then set explicitly.
+/// The configs of the state topic, which overrides no retention limit. Empty if they are denied:
+/// the source's values are then set explicitly.
 pub(crate) async fn broker_defaults(
     connection: &Connection,
     states: &Handle,

@@ -1,5 +1,5 @@
-//! Sends the config changes that end the mirroring of topics: for validation before a switch, and for
-//! real after a stop. Must not choose them: `domain::topics::restoration` does.
+//! Sends the config changes that end the mirroring of topics: for validation before a switch, and
+//! for real after a stop. Must not choose them: `domain::topics::restoration` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,8 +58,8 @@ pub struct FinalChanges {
 }
 
 impl FinalChanges {
-    /// Plans the changes of those `topics` that have config overrides. Only the mirror's coordinator
-    /// can do this.
+    /// Plans the changes of those `topics` that have config overrides. Only the mirror's
+    /// coordinator can do this.
     #[truemirror_host::boxed]
     pub async fn plan(
         &self,
@@ -250,7 +250,8 @@ impl FinalChanges {
         }
     }
 
-    /// Reads these `keys`, and the configs of retention and tiering. Leaves out topics with an error.
+    /// Reads these `keys`, and the configs of retention and tiering. Leaves out topics with an
+    /// error.
     pub(crate) async fn describe(
         &self,
         topics: &[Arc<str>],

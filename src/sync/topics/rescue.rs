@@ -120,8 +120,8 @@ pub(super) async fn record_failover_offsets(
     Ok(noting.await?)
 }
 
-/// The rescue topic of an interrupted or an early rescue if it still fits, or else a new one. Its name
-/// is recorded.
+/// The rescue topic of an interrupted or an early rescue if it still fits, or else a new one. Its
+/// name is recorded.
 async fn choose_rescue_topic(
     context: &Context,
     subject: &Subject<'_>,

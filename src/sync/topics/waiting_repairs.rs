@@ -1,5 +1,5 @@
-//! Decides when the topics whose repair waits for an operator get a pass of their early rescue. Must
-//! not read or save records: `early_rescue` does.
+//! Decides when the topics whose repair waits for an operator get a pass of their early rescue.
+//! Must not read or save records: `early_rescue` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use super::early_rescue::rescue_early;
 use super::events::{Effect, Effects, Event};
 use super::table::TopicTable;
 
-/// How soon a pass notices that an operator has decided. A repair waits longer before its own rescue.
+/// How soon a pass notices that an operator has decided. A repair waits longer before its own
+/// rescue.
 const DECISION_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -125,7 +125,8 @@ async fn assert_preserved(
     own: &[(&str, &str)],
 ) {
     for command in ["switch", "failover"] {
-        // After the first move, a topic has its values as overrides. So each command gets a new one.
+        // After the first move, a topic has its values as overrides. So each command gets a new
+        // one.
         let topic = unique(command);
         home.create_topic(&topic, 1, 1, own).await;
         produce(home, &topic, 0, &[TestRecord::new("first", "value")]).await;

@@ -149,8 +149,8 @@ async fn a_replay_sends_only_the_rescued_records_that_have_left_their_topic() {
         );
         assert_eq!(end_of(pair.a, &pair.topic).await, 20);
 
-        // The direction was wrong. Retention deletes some records before the failover, and the others
-        // after it, when consumers have had the time to read them.
+        // The direction was wrong. Retention deletes some records before the failover, and the
+        // others after it, when consumers have had the time to read them.
         trim(pair.b, &pair.topic, 20 + expired).await;
         pair.fail_over_to_b().await;
         wait_end(pair.a, &pair.topic, 30).await;

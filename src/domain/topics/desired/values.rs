@@ -44,7 +44,8 @@ pub fn never_copied(key: &str) -> bool {
         || key == "message.format.version"
 }
 
-/// The timestamp limits of a topic with these effective values, under the keys of all Kafka versions.
+/// The timestamp limits of a topic with these effective values, under the keys of all Kafka
+/// versions.
 pub fn timestamp_limits(effective: &Values) -> Values {
     let [before, after, difference] = TIMESTAMP_LIMITS.map(|key| {
         let value = effective.get(key)?;

@@ -142,7 +142,8 @@ impl Topic {
         self.is_found_equal_in(context, |_| true)
     }
 
-    /// Like [`Self::is_found_equal`], but a partition without the need for a proof may be a resumed one.
+    /// Like [`Self::is_found_equal`], but a partition without the need for a proof may be a resumed
+    /// one.
     pub(super) fn is_found_equal_in(
         &self,
         context: &Context,

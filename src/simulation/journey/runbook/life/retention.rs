@@ -22,7 +22,8 @@ impl Life<'_> {
         self.apply_retention_up_to(name, side, offset_between);
     }
 
-    /// `choose_start` picks the new log start offset between the old one and the last stable offset.
+    /// `choose_start` picks the new log start offset between the old one and the last stable
+    /// offset.
     pub(super) fn apply_retention_up_to(
         &mut self,
         name: &str,

@@ -17,7 +17,8 @@ const REACTION_TIME: Duration = Duration::from_secs(90);
 const AFTER_FAILOVER: Duration = Duration::from_secs(30);
 
 impl Life<'_> {
-    /// A superuser writes to the standby, and the active cluster's log start offset passes that record.
+    /// A superuser writes to the standby, and the active cluster's log start offset passes that
+    /// record.
     pub(super) async fn outlive_retention_of_active_cluster(&mut self, name: &str) {
         let active = self.used[name].side;
         self.settle().await;
@@ -39,7 +40,8 @@ impl Life<'_> {
         self.settle().await;
     }
 
-    /// A failed cluster returns with a lost record and a late one, and its own retention passes both.
+    /// A failed cluster returns with a lost record and a late one, and its own retention passes
+    /// both.
     pub(super) async fn outlive_retention_of_standby(&mut self, name: &str) {
         let failed = self.main;
         let partition = TopicPartition::new(name, 0);
